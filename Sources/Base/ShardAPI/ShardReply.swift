@@ -6,6 +6,7 @@ public import Core
 /// Only the replies that each publish causes are stored inline, so that a copy is cheap.
 public enum ShardReply: Sendable {
   case published(ShardID, [PublishResult])
+  indirect case returned(ShardID, ReturnedBatch)
   indirect case read(ReadReply)
   indirect case history(HistoryReply)
   indirect case interest(InterestReply)
@@ -31,7 +32,7 @@ public enum ShardReply: Sendable {
     switch self {
     case .published(let shard, _), .feedEnded(let shard, _), .newLeader(_, let shard), .unstoredAnswer(let shard, _):
       shard
-    case .epochEnded(let shard, _): shard
+    case .epochEnded(let shard, _), .returned(let shard, _): shard
     case .read(let reply): reply.shard
     case .history(let reply): reply.shard
     case .interest(let reply): reply.shard
@@ -101,6 +102,8 @@ public enum ShardError: Error, Sendable, Equatable {
   case retryTooLate
   /// From a broker: the link had no room for the page. From a router: the read has waited too long behind others.
   case tooManyReads
+  /// The request has not reached the shard, because a link was full or an event loop was stalled. The router repeats it.
+  case notDelivered
   /// The shard was split before it answered. The sender gets this when its edge has the new map, and asks again. An
   /// attempt may have had its effect, as with every request that a router repeats.
   case split
@@ -128,7 +131,7 @@ extension ShardError {
   /// Whether the same request may succeed later, or at another broker.
   public var isRetryable: Bool {
     switch self {
-    case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
+    case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed, .notDelivered: true
     case .invalid, .memoryFull, .userLimitReached: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate, .tooManyReads, .split: false

@@ -18,4 +18,13 @@ extension ShardRequest {
         FeatureReply(shard: shard, feature: request.feature, .answer(ticket, .failure(refusal)), stamp: request.stamp))
     }
   }
+
+  /// The reply to a request that cannot be passed on to its shard at the moment. Nil for those that are never repeated.
+  public func undelivered(to shard: ShardID) -> ShardReply? {
+    switch operation {
+    case .publish: .returned(shard, ReturnedBatch(attempt: attempt.number, missingAfter: attempt.number))
+    case .read, .history, .interest, .owned, .feature: refused(.notDelivered, by: shard)
+    case .unstored, .awaitsEndOfEpoch, .withdrawal: nil
+    }
+  }
 }

@@ -20,9 +20,8 @@ public struct ShardRequest: Sendable {
   public var ticket: Ticket
   public var account: AccountID
   public var operation: Operation
-  /// For a publish: an earlier batch of this edge is unanswered. If the shard has asked the edge to resend that batch,
-  /// it must not store this batch first.
-  public var followsUnanswered = false
+  /// Only for a publish. The router sets it.
+  public var attempt = BatchAttempt()
 
   /// All cases are one reference, so that a copy is cheap.
   public enum Operation: Sendable {

@@ -49,6 +49,9 @@ public final class BrokerLoop {
   private static let ticksPerTrim = 20
   /// With more free disk space than this, the appends in progress are too small to matter.
   private static let watchedFreeBytes = 4 << 30
+  /// What this event loop has last told the others. Telling takes a lock of the whole node, so only changes are told.
+  private var sharedUndivided: Offset?
+  private var sharedSnapshotBytes: Int?
   private var checkPace = CheckPace()
   private var indexPace = IndexPace()
   private let jobs: Jobs
@@ -236,6 +239,7 @@ public final class BrokerLoop {
     guard !hosted.isEmpty else { return }
     let sizes = hosted.map { $0.replica.snapshotSizes }
     let bytes = sizes.reduce(0) { $0 + $1.next - $1.stored } + sizes.reduce(0) { max($0, $1.next) }
+    guard bytes != exchange(&sharedSnapshotBytes, with: bytes) else { return }
     store.directory.reserve.keep(snapshotBytes: bytes, for: Int(settings.ownEdge.value))
   }
 
@@ -318,8 +322,11 @@ public final class BrokerLoop {
     let space = store.directory.reserve.space
     if trimTurn.isMultiple(of: 4) { reserveSpaceForSnapshots() }
     if trimTurn == 0 { repeatFailedDeletions(at: now) }
-    let firstUndivided = store.slowestDivision(
-      with: hosted.compactMap(\.replica.firstUndivided).min(), of: settings.ownEdge)
+    let ownUndivided = hosted.compactMap(\.replica.firstUndivided).min()
+    if ownUndivided != exchange(&sharedUndivided, with: ownUndivided) {
+      store.setFirstUndivided(ownUndivided, of: settings.ownEdge)
+    }
+    let firstUndivided = store.firstUndivided
     // The shards take turns, so that one with frequent snapshots cannot keep the others from theirs.
     let first = hosted.firstIndex { $0.id == lastSnapshotShard }.map { $0 + 1 } ?? 0
     for index in first..<first + hosted.count {

@@ -23,6 +23,7 @@ public final class BrokerStore: Sendable {
   /// parent.
   let birthProspects = Mutex<[ShardID: BirthProspect]>([:])
   private let divisions = Mutex<[EdgeLoopID: Offset]>([:])
+  private let lowestUndivided = Atomic(UInt64.max)
 
   /// Starts the threads. `onEvent` is called on the writer thread.
   package convenience init(
@@ -54,13 +55,18 @@ public final class BrokerStore: Sendable {
   /// Whether the node is stopping. Replicas that still wait to be created are then skipped.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }
 
-  /// Records the lowest `MaintenanceAllowance.firstUndivided` of one event loop, and returns the lowest of all event
-  /// loops.
-  func slowestDivision(with own: Offset?, of loop: EdgeLoopID) -> Offset? {
+  /// Records the lowest `MaintenanceAllowance.firstUndivided` of one event loop.
+  func setFirstUndivided(_ own: Offset?, of loop: EdgeLoopID) {
     divisions.withLock {
       $0[loop] = own
-      return $0.values.min()
+      lowestUndivided.store($0.values.min()?.value ?? .max, ordering: .relaxed)
     }
+  }
+
+  /// The lowest of all event loops. Each tick needs it, so it takes no lock.
+  var firstUndivided: Offset? {
+    let lowest = lowestUndivided.load(ordering: .relaxed)
+    return lowest == .max ? nil : Offset(lowest)
   }
 
   /// Changes the node's state on another thread, and calls `done` there.

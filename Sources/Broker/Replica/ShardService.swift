@@ -51,7 +51,7 @@ final class ShardService {
     let requester = Requester(edge: request.edge, ticket: request.ticket, account: request.account)
     switch request.operation {
     case .publish(let batch):
-      writer.publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, into: &output)
+      writer.publish(batch, from: request.edge, attempt: request.attempt, into: &output)
     case .unstored(let records): return feeds.push(unstored: records, from: request.edge, into: &output)
     case .read, .history: reader.receive(request, role.readContext, into: &output)
     case .withdrawal: reader.withdraw(requester, into: &output)
@@ -95,7 +95,6 @@ final class ShardService {
   private func refuse(_ request: ShardRequest, into output: inout ReplicaOutput) {
     if case .unstored(let records) = request.operation { feeds.discard(unstored: records) }
     guard request.epoch >= epochs.current else { return epochs.inform(request.edge, into: &output) }
-    if case .publish = request.operation { writer.expectRepetition(from: request.edge) }
     let refusal =
       role.failure.map(ShardError.journalFailed) ?? (role.group.role == .leader ? .electing : role.readRefusal)
     output.replies.append(AddressedReply(edge: request.edge, reply: request.refused(refusal, by: store.shard)))

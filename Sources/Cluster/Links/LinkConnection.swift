@@ -45,8 +45,8 @@ final class LinkConnection {
   var sent = 0
   /// This connection's part of `QueuedLinkBytes`. Only `LinkPort.updateBudget` changes either.
   var budgetedBytes = 0
-  /// The size of the live lane after the last push. The limit for other answers applies on top of this size.
-  var queuedAfterPush = 0
+  /// The size of the live lane after the last push or publish. The limit for other messages applies on top of this size.
+  var queuedAfterMessages = 0
   /// Samples of where the live lane ended at earlier times. They give the age of the lane's first byte without a
   /// timestamp for each message.
   var liveMarks: [(end: Int, time: RunningInstant)] = []

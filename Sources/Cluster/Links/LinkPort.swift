@@ -158,7 +158,9 @@ public final class LinkPort {
       counts.overflows += 1
       return false
     }
-    return enqueue(message, on: connection)
+    guard enqueue(message, on: connection) else { return false }
+    if message.isPublish { connection.queuedAfterMessages = connection.channel?.queued(.live) ?? 0 }
+    return true
   }
 
   /// Sends an answer on the connection of the request. Returns false if it was not queued.
@@ -198,7 +200,7 @@ public final class LinkPort {
       return false
     }
     guard enqueue(message, on: connection) else { return false }
-    connection.queuedAfterPush = connection.channel?.queued(.live) ?? 0
+    connection.queuedAfterMessages = connection.channel?.queued(.live) ?? 0
     return true
   }
 
@@ -212,12 +214,14 @@ public final class LinkPort {
     self.queued.add(queued - exchange(&connection.budgetedBytes, with: queued))
   }
 
-  /// Unstored messages get only 25 % of their lane.
+  /// Unstored messages get only 25 % of their lane. Publishes and pushes can fill the live lane, so the other messages
+  /// have their limit on top of those. Otherwise a burst would keep out the heartbeats that show that an edge is alive.
   @inline(__always) private func hasRoom(for message: NodeMessage, on connection: LinkConnection) -> Bool {
     let lane = message.lane
     let queued = connection.channel!.queued(lane)
-    let limit = settings.limit(of: lane) + (lane == .live ? connection.queuedAfterPush : 0)
-    return queued < limit / 4 || (queued < limit && !message.isUnstored)
+    if message.isPublish { return queued < min(settings.publishBytes, settings.liveBytes) }
+    if message.isUnstored { return queued < settings.liveBytes / 4 }
+    return queued < settings.limit(of: lane) + (lane == .live ? connection.queuedAfterMessages : 0)
   }
 
   /// Sends an optional message of about `bytes`, such as a page of the status, unless its lane would be more than 75 %

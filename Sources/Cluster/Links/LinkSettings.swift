@@ -31,6 +31,8 @@ public struct LinkSettings: Sendable {
   public var urgentBytes = 4 << 20
   public var liveBytes = 64 << 20
   public var bulkBytes = 16 << 20
+  /// A batch of publishes is queued only while fewer bytes wait in the live lane, and fewer than `liveBytes`.
+  public var publishBytes = 64 << 20
   /// A page is queued only while fewer bytes wait in the bulk lane.
   public var pageBytes = 16 << 20
   /// The limit of the bulk lane for answers. The others have room even after the longest page.

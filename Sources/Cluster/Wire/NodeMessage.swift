@@ -98,13 +98,19 @@ public enum NodeMessage: Sendable {
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epochEnded: .live
+      case .published, .returned, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epochEnded: .live
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
     case .sharedPush, .attachmentHeartbeats: .live
     case .statusRequest, .statusReply, .question: .bulk
     }
+  }
+
+  /// Whether this is a batch of messages to store.
+  public var isPublish: Bool {
+    guard case .request(_, let request) = self, case .publish = request.operation else { return false }
+    return true
   }
 
   /// A page of a log or of a history becomes the refusal `tooManyReads`. Other messages stay as they are.

@@ -7,6 +7,7 @@ extension ShardError: Coded {
     .invalid(""), .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0),
     .quotaExceeded,
     .retryTooLate, .tooManyReads, .split, .userLimitReached(UserLimitRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
+    .notDelivered,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -37,6 +38,7 @@ extension ShardError: Coded {
           UserLimitRefusal(
             ownBytes: c.number(refusal.ownBytes), size: c.number(refusal.size),
             waitSeconds: c.number(refusal.waitSeconds))))
+    case .notDelivered: c.kind(20, self)
     }
   }
 }

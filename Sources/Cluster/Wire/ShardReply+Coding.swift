@@ -31,7 +31,7 @@ private struct ReplyHead: Coded {
     .newLeader(.blank, of: .blank),
     .owned(OwnedReply(shard: .blank, ticket: .none, result: .failure(.blank))),
     .feature(FeatureReply(shard: .blank, feature: .blank, .blank)), .unstoredAnswer(.blank, nil),
-    .epochEnded(.blank, .blank),
+    .epochEnded(.blank, .blank), .returned(.blank, ReturnedBatch(attempt: 0, missingAfter: 0)),
   ].map(ReplyHead.init)
 
   let reply: ShardReply
@@ -83,6 +83,9 @@ private struct ReplyHead: Coded {
             stamp: c.optional(reply.stamp))))
     case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
     case .epochEnded(_, let end): return c.kind(8, .epochEnded(.blank, c.value(end)))
+    case .returned(_, let batch):
+      let coded = ReturnedBatch(attempt: c.number(batch.attempt), missingAfter: c.number(batch.missingAfter))
+      return c.kind(9, .returned(.blank, coded))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
   }
@@ -134,6 +137,7 @@ private struct ReplyHead: Coded {
     case .owned(let reply): whole = .owned(OwnedReply(shard: shard, ticket: reply.ticket, result: reply.result))
     case .unstoredAnswer(_, let refusal): whole = .unstoredAnswer(shard, refusal)
     case .epochEnded(_, let end): whole = .epochEnded(shard, end)
+    case .returned(_, let batch): whole = .returned(shard, batch)
     case .published, .push, .unstored: preconditionFailure("the hot path has its own decoder")
     }
     guard rest.isEmpty else { throw .trailingBytes }

@@ -3,7 +3,7 @@ public import ShardAPI
 
 // A request is u32 edge, u16 epoch and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A
 // batch is coded by hand:
-//   u8 follows unanswered, u32 count,
+//   u64 attempt, u64 predecessor, u32 count,
 //   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is
 //   one, each; records
 
@@ -24,7 +24,8 @@ extension ShardRequest {
     buffer.append(littleEndian: epoch.value)
     if case .publish(let batch) = operation {
       buffer.append(RequestPart.publish.rawValue)
-      buffer.append(boolean: followsUnanswered)
+      buffer.append(littleEndian: attempt.number)
+      buffer.append(littleEndian: attempt.predecessor)
       return try buffer.append(batch)
     }
     if case .unstored(let records) = operation {
@@ -173,9 +174,9 @@ extension FieldReader<WireError> {
     let number = try u8()
     switch RequestPart(rawValue: number) {
     case .publish:
-      let followsUnanswered = try boolean()
+      let attempt = BatchAttempt(number: try u64(), predecessor: try u64())
       var request = ShardRequest.publish(try batch(in: payload), from: edge)
-      request.followsUnanswered = followsUnanswered
+      request.attempt = attempt
       return request
     case .unstored:
       return ShardRequest(

@@ -276,7 +276,7 @@ public final class EdgeLoop: EdgeState {
     case .interest(let reply): reading.pushes.add(.interest(reply))
     case .feedEnded(let shard, _): reading.pushes.add(.ended(shard))
     // Only the router needs to know.
-    case .newLeader, .unstoredAnswer, .epochEnded: break
+    case .newLeader, .unstoredAnswer, .epochEnded, .returned: break
     case .history(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .owned(let answer): connection(of: answer.ticket)?.answer(answer.ticket.number, with: reply)
     case .feature(let signal) where signal.feature == .attachment: registry.leaders.receive(signal)

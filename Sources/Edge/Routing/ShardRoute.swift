@@ -22,14 +22,16 @@ struct ShardRoute {
   var epoch: Epoch
   /// Since when the router knows a split of the shard that the edge has not adopted. Nothing is sent meanwhile.
   var outdatedSince: Instant?
-  /// Until a new shard has a leader, it gets one batch at a time. A broker without a replica refuses the first
-  /// batch, and has no place to remember that. If its replica began just then, it would store the second batch before
-  /// the first is repeated.
+  /// The shard comes from a split, and no leader has answered yet.
   var isNewborn = false
-  var leader: NodeID?
+  var leader: NodeID? { didSet { if leader != oldValue { silentSince = nil } } }
   /// Until this time, the router waits for a connection to the known leader.
   var leaderReachableBy = Instant.zero
   var nextAttemptAt = Instant.zero
+  /// Since when `leader` has left requests unanswered, and has sent nothing else for this shard.
+  var silentSince: Instant?
+  /// When the shard last sent results of publishes. While it does, the later batches are only waiting behind those.
+  var lastResultAt = Instant.zero
   /// The brokers that have refused requests since the last success.
   var refusedBy: [NodeID] = []
   /// The broker at which the feed is open. Feed replies and pushes of other brokers are ignored.
@@ -106,6 +108,24 @@ struct ShardRoute {
     return count
   }
 
+  /// Marks a returned batch to be sent again, with the earlier ones that the shard lacks. Returns their number, which
+  /// is 0 if the batch has been sent again since.
+  mutating func requeue(_ returned: ReturnedBatch, from broker: NodeID) -> Int {
+    guard let last = publishes.indices.first(where: { publishes[$0].isSent(as: returned.attempt, to: broker) }) else {
+      return 0
+    }
+    publishes[last].takeBack(for: .overloaded)
+    var count = 1
+    for index in 0..<last where publishes[index].sentTo == broker {
+      guard publishes[index].attempt > returned.missingAfter, publishes[index].attempt < returned.attempt else {
+        continue
+      }
+      publishes[index].requeue()
+      count += 1
+    }
+    return count
+  }
+
   mutating func requeueAll(except leader: NodeID) -> Int {
     var count = 0
     for index in publishes.indices {
@@ -123,10 +143,12 @@ struct ShardRoute {
     var refused: [ShardReply] = []
     unstored.refuseExpired(shard, at: now, settings, into: &refused)
     let timeout = isLeaderless(settings) ? settings.probeTimeout : settings.requestTimeout
+    if resends, !publishes.isEmpty, let broker = publishes[0].sentTo,
+      now - max(publishes[0].sentAt, lastResultAt) >= settings.brokerTimeout
+    {
+      _ = requeuePublishes(from: broker)
+    }
     for index in publishes.indices {
-      if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout {
-        publishes[index].requeue()
-      }
       if now - publishes[index].requestedAt >= timeout {
         if now - publishes[index].requestedAt >= settings.requestTimeout { timedOutAt = now }
         refused.append(.published(shard, publishes[index].refuseAll()))
@@ -190,7 +212,11 @@ struct RoutedBatch {
   /// An attempt may have succeeded without a reply.
   private var isUncertain = false
   private(set) var sentTo: NodeID?
-  var sentAt = Instant.zero
+  private(set) var sentAt = Instant.zero
+  /// The `BatchAttempt.number` with which it was last sent.
+  private(set) var attempt: UInt64 = 0
+  /// What its publishers are told if the router gives up, and no attempt can have stored it.
+  private var certainFailure = ShardError.noQuorum
 
   /// `lastTicket` numbers the entries whose publishers do not wait. The broker still answers them to the router, so
   /// that they can be sent again if necessary.
@@ -209,13 +235,19 @@ struct RoutedBatch {
   var isAnswered: Bool { firstOpen.index == batch.entries.count }
   var unansweredCount: Int { batch.entries.count - firstOpen.index - answeredEarly.count }
 
-  mutating func send(to broker: NodeID, at now: Instant) -> ShardRequest {
+  func isSent(as attempt: UInt64, to broker: NodeID) -> Bool { self.attempt == attempt && sentTo == broker }
+
+  mutating func send(to broker: NodeID, as attempt: BatchAttempt, at now: Instant) -> ShardRequest {
     assert(sentTo == nil, "an earlier attempt must be requeued, which notes that it may have succeeded")
     refusedCount = 0
     sentTo = broker
     sentAt = now
-    if unansweredCount == batch.entries.count { return .publish(batch, from: edge) }
-    return .publish(batch.filter { index, _ in isOpen(index) }, from: edge)
+    self.attempt = attempt.number
+    certainFailure = .noQuorum
+    let unanswered = unansweredCount == batch.entries.count ? batch : batch.filter { index, _ in isOpen(index) }
+    var request = ShardRequest.publish(unanswered, from: edge)
+    request.attempt = attempt
+    return request
   }
 
   func isOpen(_ entry: Int) -> Bool { entry >= firstOpen.index && !answeredEarly.contains(entry) }
@@ -259,7 +291,10 @@ struct RoutedBatch {
   }
 
   /// Like `requeue`, after an attempt that certainly had no effect on them.
-  mutating func takeBack() { sentTo = nil }
+  mutating func takeBack(for reason: ShardError = .noQuorum) {
+    sentTo = nil
+    certainFailure = reason
+  }
 
   /// Returns the result for the publisher, or nil if the publisher does not wait.
   mutating func complete(_ entry: Entry, _ result: PublishResult) -> PublishResult? {
@@ -309,8 +344,8 @@ struct RoutedBatch {
       let ticket = batch.entries[firstOpen.index].ticket
       markAnswered(firstOpen)
       if ticket.owner == .router { continue }
-      refused.append(
-        PublishResult(ticket: ticket, outcome: .refused(isUncertain || sentTo != nil ? .unknownOutcome : .noQuorum)))
+      let failure = isUncertain || sentTo != nil ? .unknownOutcome : certainFailure
+      refused.append(PublishResult(ticket: ticket, outcome: .refused(failure)))
     }
     return refused
   }

@@ -7,6 +7,7 @@ extension ShardRouter {
     _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
     guard reply.shard.index < routes.count else { return earlyReplies.append((reply, broker)) }
+    if routes[reply.shard.index].leader == broker, !reply.isUndelivered { routes[reply.shard.index].silentSince = nil }
     switch reply {
     case .push(let push), .unstored(let push):
       guard routes[push.shard.index].feedBroker == broker, routes[push.shard.index].feed == .current else { return }
@@ -42,6 +43,12 @@ extension ShardRouter {
       redirect(shard.index, refusal, from: broker, at: now, into: &output)
     case .published(let shard, let results):
       handlePublishResults(results, shard.index, from: broker, at: now, into: &output)
+    case .returned(let shard, let batch):
+      let count = routes[shard.index].requeue(batch, from: broker)
+      counters.resent += UInt64(count)
+      // A full link needs some time to drain. The next tick after this pause sends the batches again.
+      guard count > 0, now >= routes[shard.index].nextAttemptAt else { return }
+      routes[shard.index].nextAttemptAt = nextAttempt(after: now)
     case .read(let answer):
       handleReply(
         reply, answer.shard.index, answer.ticket, answer.result.refusal, from: broker, at: now, into: &output)
@@ -89,7 +96,8 @@ extension ShardRouter {
     _ results: [PublishResult], _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
     // Batches may wait for the room that these results make.
-    if routes[index].isNewborn || routes[index].publishes.bytes > settings.maximumHeldBytes { schedule(index) }
+    if routes[index].publishes.bytes > settings.maximumHeldBytes { schedule(index) }
+    routes[index].lastResultAt = now
     let accepted = routes[index].publishes.dropAccepted(by: results)
     if accepted > 0, accepted == results.count {
       routes[index].clearLeaderless()
@@ -201,7 +209,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .userLimitReached, .split: break
+    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .userLimitReached, .split, .notDelivered: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.
@@ -228,7 +236,7 @@ extension ShardRouter {
     now + settings.retryInterval + TimeSpan(nanoseconds: Int64(random.below(Int(settings.retryInterval.nanoseconds))))
   }
 
-  private mutating func other(than broker: NodeID) -> NodeID {
+  mutating func other(than broker: NodeID) -> NodeID {
     let others = brokers.filter { $0 != broker }
     return others.isEmpty ? broker : others[random.below(others.count)]
   }
@@ -252,6 +260,18 @@ extension ShardRouter {
 }
 
 extension ShardReply {
+  /// Whether this says that a request has not been executed, and may come from the way to the shard instead of the shard.
+  fileprivate var isUndelivered: Bool {
+    switch self {
+    case .returned, .feedEnded(_, .notDelivered): true
+    case .read(let answer): answer.result.refusal == .notDelivered
+    case .history(let answer): answer.result.refusal == .notDelivered
+    case .owned(let answer): answer.result.refusal == .notDelivered
+    case .feature(let reply): if case .answer(_, .failure(.notDelivered)) = reply.content { true } else { false }
+    default: false
+    }
+  }
+
   /// Whether this is a page from a replica that answers only because there is no leader.
   fileprivate var isFromNonLeader: Bool {
     if case .history(let answer) = self { return answer.isBehind }

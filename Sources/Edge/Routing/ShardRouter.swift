@@ -29,6 +29,8 @@ public struct ShardRouter: ~Copyable {
   var brokers: [NodeID] = []
   var random: SeededGenerator
   private var lastSilentTicket: UInt32 = 0
+  /// The last `BatchAttempt.number`. It begins at random, so that a shard takes no earlier router's number for it.
+  private var lastAttempt: UInt64
   private var arePagesPaused = false
   /// Shards that may have something to send.
   var scheduled: [Int] = []
@@ -45,6 +47,7 @@ public struct ShardRouter: ~Copyable {
     newestMap = map
     routes = map.all.map { ShardRoute(shard: $0, in: map) }
     random = SeededGenerator(seed: seed)
+    lastAttempt = identity.value >> 1
   }
 
   /// Whether `flush(at:into:)` may have something to send.
@@ -204,7 +207,10 @@ public struct ShardRouter: ~Copyable {
     for index in scheduled {
       let first = output.sends.count
       if routes[index].outdatedSince == nil { flush(index, at: now, into: &output) }
-      for send in first..<output.sends.count { output.sends[send].request.epoch = routes[index].epoch }
+      for send in first..<output.sends.count {
+        output.sends[send].request.epoch = routes[index].epoch
+        if routes[index].silentSince == nil, output.sends[send].request.isAnswered { routes[index].silentSince = now }
+      }
       routes[index].isScheduled = false
     }
     scheduled.clear()
@@ -231,22 +237,33 @@ public struct ShardRouter: ~Copyable {
     if routes[index].unstored.isWaiting {
       routes[index].unstored.flush(to: leader, shard, at: now, settings, into: &output)
     }
-    var room = routes[index].isNewborn ? 0 : settings.maximumHeldBytes
-    for batch in routes[index].publishes.indices {
-      room -= routes[index].publishes[batch].bytes
-      if room < 0, batch > 0 { break }
-      // The messages must stay in the order in which they were published.
-      if let other = routes[index].publishes[batch].sentTo, other != leader { break }
-      guard routes[index].publishes[batch].sentTo == nil else { continue }
-      var request = routes[index].publishes[batch].send(to: leader, at: now)
-      request.followsUnanswered = batch > 0
-      output.sends.append(RoutedSend(to: leader, shard: shard, request: request))
-    }
+    flushPublishes(index, to: leader, at: now, into: &output)
     detach(index, unlessAt: leader, into: &output)
     if let signal = routes[index].attachment?.takeSignal(for: leader) {
       output.sends.append(RoutedSend(to: leader, shard: shard, request: signal))
     }
     if !routes[index].requests.isEmpty { flushRequests(index, to: leader, at: now, into: &output) }
+  }
+
+  /// Each batch names the one before it, so the shard stores them in the order in which they were published.
+  private mutating func flushPublishes(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput)
+  {
+    var room = settings.maximumHeldBytes
+    var predecessor: UInt64 = 0
+    for batch in routes[index].publishes.indices {
+      room -= routes[index].publishes[batch].bytes
+      if room < 0, batch > 0 { return }
+      if let broker = routes[index].publishes[batch].sentTo {
+        // A batch that is older than its predecessor is about to be returned, and so would be all that follow it.
+        guard broker == leader, routes[index].publishes[batch].attempt > predecessor else { return }
+      } else {
+        lastAttempt += 1
+        let attempt = BatchAttempt(number: lastAttempt, predecessor: predecessor)
+        let request = routes[index].publishes[batch].send(to: leader, as: attempt, at: now)
+        output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: request))
+      }
+      predecessor = routes[index].publishes[batch].attempt
+    }
   }
 
   private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput)
@@ -313,8 +330,9 @@ public struct ShardRouter: ~Copyable {
       nextHeartbeat = Instant(nanoseconds: (now.nanoseconds / interval + 1) * interval)
       for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }
     }
+    for index in routes.indices where brokers.count > 1 { leaveSilentBroker(index, at: now, into: &output) }
     for index in routes.indices where routes[index].isBusy {
-      // A link loses nothing. If the only broker has not answered, it is slow, and repeating would add to its load.
+      // If the only broker has not answered, it is slow, and repeating would add to its load.
       for refused in routes[index].refuseExpired(at: now, resends: brokers.count > 1, settings) {
         counters.timedOut += 1
         output.replies.append(refused)
@@ -323,6 +341,20 @@ public struct ShardRouter: ~Copyable {
     }
     flush(at: now, into: &output)
   }
+
+  /// The event loop with a broker's replica can hang while another one keeps its link alive. So the router asks another
+  /// broker, which names the leader. If that is the silent broker, the router returns to it.
+  private mutating func leaveSilentBroker(_ index: Int, at now: Instant, into output: inout RouterOutput) {
+    guard let since = routes[index].silentSince, now - since >= settings.brokerTimeout,
+      routes[index].outdatedSince == nil, let silent = routes[index].leader
+    else { return }
+    changeLeader(index, to: other(than: silent), into: &output)
+  }
+}
+
+extension ShardRequest {
+  /// Whether a working shard replies to it.
+  fileprivate var isAnswered: Bool { if case .unstored(let records) = operation { records.isEmpty } else { true } }
 }
 
 /// The messages that a router wants to send.

@@ -122,7 +122,7 @@ extension MQTTPublishOutcome {
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
       case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded, .tooManyReads,
-        .split:
+        .split, .notDelivered:
         self = .retryLater
       }
     }

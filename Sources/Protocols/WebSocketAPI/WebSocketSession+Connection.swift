@@ -186,7 +186,7 @@ extension ShardError {
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .split: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
-    case .overloaded, .tooManyReads, .writeLimit, .keysFull: "overloaded"
+    case .overloaded, .tooManyReads, .notDelivered, .writeLimit, .keysFull: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"

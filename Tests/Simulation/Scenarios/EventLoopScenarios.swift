@@ -74,6 +74,93 @@ struct EventLoopScenarios {
     }
   }
 
+  @Test("Publishes that find their link full wait, and none is overtaken. The metrics show it")
+  func fullLink() {
+    scenario(with: {
+      $0.eventLoops = 4
+      $0.linkPublishBytes = 300
+    }) { cluster in
+      let edge = cluster.edges[0]
+      let publishers = try cluster.connectBurstPublishers(12, to: edge)
+      for _ in 0..<20 {
+        for publisher in publishers { publisher.publish(cluster) }
+        try cluster.wait(.microseconds(300))
+      }
+      try cluster.wait(until: "all messages are stored", within: .seconds(3)) {
+        publishers.allSatisfy { $0.acknowledgedCount == 20 }
+      }
+      #expect(try cluster.metric("tidings_link_overflows_total", of: edge) > 0)
+    }
+  }
+
+  @Test("An event loop that stands still while its link breaks and returns lets no publish overtake the lost ones")
+  func preemptedWhileLinkBreaks() {
+    scenario(with: {
+      oneBrokerAndFourEdges(&$0)
+      $0.edges = 1
+      $0.eventLoops = 2
+      $0.thinkMilliseconds = 1500
+    }) { cluster in
+      let edge = cluster.edges[0]
+      let publishers = try cluster.connectBurstPublishers(6, to: edge)
+      let loop = try cluster.eventLoop(1, of: edge)
+      // Each round stops the loop at another place of its turn.
+      for round in 1...20 {
+        // The first messages are still on their way when the link breaks.
+        cluster.separate([edge], from: cluster.brokers, oneWay: true, for: .milliseconds(700))
+        for publisher in publishers { publisher.publish(cluster) }
+        try cluster.wait(.milliseconds(50))
+        cluster.preempt(loop, of: edge, afterLooks: round, for: .milliseconds(2500))
+        for publisher in publishers { publisher.publish(cluster) }
+        try cluster.wait(until: "all messages are stored") { publishers.allSatisfy { $0.acknowledgedCount == 2 * round } }
+        try cluster.wait(.seconds(6))
+      }
+    }
+  }
+
+  @Test("Edges that have guessed a broker whose event loop hangs go on to the leader")
+  func hangingLoopOfFollower() {
+    scenario(with: {
+      $0.shards = 1
+      $0.eventLoops = 8
+    }) { cluster in
+      let leader = try cluster.requireLeader()
+      let follower = try #require(cluster.brokers.first { $0 !== leader })
+      let edge = cluster.edges[0]
+      let publishers = try cluster.connectBurstPublishers(32, to: edge)
+      // Another loop of that broker has the edge's link, and goes on answering its pings.
+      let loop = try cluster.eventLoop(0, of: follower)
+      loop.isStuck = true
+      // Without its link to the leader, each loop of the edge guesses again.
+      for link in edge.links where link.peerAddress.v6Bits == leader.address.v6Bits { link.cut() }
+      try cluster.wait(.milliseconds(500))
+      for publisher in publishers { publisher.publish(cluster) }
+      try cluster.wait(until: "all messages are stored", within: .seconds(7)) {
+        publishers.allSatisfy { $0.acknowledgedCount == 1 }
+      }
+      loop.isStuck = false
+    }
+  }
+
+  @Test("Requests for a stalled event loop go back to their edges, and do not pile up in its mailbox")
+  func requestsForStalledLoop() {
+    scenario(with: oneBrokerAndFourEdges) { cluster in
+      let publishers = try cluster.edges.flatMap { try cluster.connectBurstPublishers(1, to: $0) }
+      let loop = try cluster.eventLoop(0, of: cluster.brokers[0])
+      loop.isStuck = true
+      for publisher in publishers { publisher.publish(cluster) }
+      try cluster.wait(.seconds(2))
+      let first = cluster.nextMessage
+      for publisher in publishers { publisher.publish(cluster) }
+      let late = first..<cluster.nextMessage
+      try cluster.wait(.seconds(9))
+      loop.isStuck = false
+      try cluster.waitForAcknowledgements()
+      // The edges gave these up meanwhile. If they had waited in the mailbox, they would be stored now.
+      #expect(!cluster.ledger.topics[0].records.contains { late.contains($0.message) })
+    }
+  }
+
   @Test("A broker and edges with 64 event loops deliver everything across broken links")
   func manyLoops() {
     scenario(with: {
@@ -92,6 +179,14 @@ struct EventLoopScenarios {
 extension SimulatedCluster {
   fileprivate func eventLoop(_ number: Int, of node: SimulatedMachine) throws -> SimulatedThread {
     try #require(node.process?.threads.last { $0.name == "loop-\(number)" })
+  }
+
+  fileprivate func connectBurstPublishers(_ count: Int, to edge: SimulatedMachine) throws -> [SimulatedBurstPublisher] {
+    try retry(until: "\(edge.name) is ready") { try ask(edge, "GET", "/readyz").status == 200 }
+    let publishers = (0..<count).map { _ in SimulatedBurstPublisher() }
+    for publisher in publishers { publisher.connect(to: edge, self) }
+    try wait(until: "the publishers are connected") { publishers.allSatisfy(\.isConnected) }
+    return publishers
   }
 
   /// Returns when each subscriber has received a first message.

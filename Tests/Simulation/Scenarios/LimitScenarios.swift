@@ -41,6 +41,7 @@ struct LimitScenarios {
     "The plan makes it small. With less than a message, a feed would stay behind for as long as anybody publishes.": [
       "edge.reading.heldPushBytes", "links.budgetBytes", "links.reservedBytes",
     ],
+    "The plan draws it down to 1, except beside faults that stay.": ["links.publishBytes"],
     "NodeSizes draws it down to one bit.": ["replica.topicHashMask"],
     "With 1, a follower would never catch up with the publishers. The tests of Raft make it small.": [
       "replica.raft.maximumInFlightMessages", "replica.raft.maximumInFlightBytes", "replica.raft.promotionLagEntries",

@@ -74,6 +74,8 @@ public final class SimulatedCluster {
   var isHealing = false
   /// False while faults stay. The checks of that phase must know all of them.
   var hasPassingFaults = true
+  /// See `SimulatedThread.preemption`. Only one thread at a time can stand still within a step.
+  var hasPreemptedThread = false
   var lastElection = Instant.zero
   /// When a publish last ended with an unknown outcome, or after it had stalled.
   var lastUnconfirmedPublish = Instant.zero
@@ -243,6 +245,7 @@ public final class SimulatedCluster {
     if plan.editsRules { ruleEditor = SimulatedRuleEditor(seed: plan.seed) }
     ruleEditor?.rest(self)
     if plan.upgrades { after(.seconds(5)) { self.upgrader.performNextAction(self) } }
+    if plan.hasBursts { soon { SimulatedBurstPublisher().performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
     if plan.hasMercure {
@@ -283,7 +286,13 @@ public final class SimulatedCluster {
       try event.action()
     }
     if let failure { throw failure }
-    now = end
+    // `waitWithinStep` can have gone further.
+    now = max(now, end)
+  }
+
+  /// Lets the rest of the cluster go on, while the calling thread stands still in the middle of a step.
+  func waitWithinStep(_ span: TimeSpan) {
+    do { try wait(span) } catch { fail((error as? CheckError)?.text ?? "\(error)") }
   }
 
   /// Lets time pass until the condition holds.

@@ -64,6 +64,8 @@ public struct SimulationPlan: Sendable {
   var hasWebhook = false
   var hasDatabase = false
   var hasPipeliningProducer = false
+  /// See `SimulatedBurstPublisher`.
+  var hasBursts = false
   /// Unstored messages, and subscribers that want only the newest ones.
   var hasTicker = false
   var wantsMercure = false
@@ -96,6 +98,8 @@ public struct SimulationPlan: Sendable {
   var lastEdge: (loops: Int?, distance: TimeSpan) = (nil, .zero)
   /// The budget of all links of a node, and what is reserved for each lane; nil for the real sizes.
   var linkBudget: (bytes: Int, reserved: Int)?
+  /// With so many bytes in its queue, a link takes no more publishes; nil for the real size.
+  var linkPublishBytes: Int?
   /// How often a thread of a node has to wait some milliseconds for a processor.
   var lateThreadsPerThousand = 0
   /// Each fault is drawn from this list, in which a kind can occur several times.
@@ -245,6 +249,10 @@ public struct SimulationPlan: Sendable {
     if lasting != nil, lastEdge.distance > .zero { sizes.callsPerRead = NodeSizes().callsPerRead }
     // So small a budget is a fault that never ends: it drops unstored messages, and makes stored ones late.
     if draw.one(in: 2), !hasTicker, lasting == nil { linkBudget = (draw(0, 4000), draw(300, 2000)) }
+    // The clients of lasting faults must be served within a bound, and those of an operator must survive a restore.
+    guard lasting == nil, !hasOperator, !damagesMajority else { return }
+    hasBursts = draw.one(in: 2)
+    if draw.one(in: 3) { linkPublishBytes = draw(1, 300, 3000) }
   }
 
   mutating func setRules(_ filters: [String]) {

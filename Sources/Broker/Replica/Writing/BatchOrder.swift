@@ -1,26 +1,22 @@
 internal import ShardAPI
 
-/// Keeps the batches of each edge in order when a replica begins to accept them, for example at the end of an election.
+/// Keeps the batches of each edge in order; see `BatchAttempt`.
 ///
-/// An edge sends a refused batch again. Its later batches, which are already in transit, must not be stored before that
-/// one.
+/// A batch that the leader has refused counts as missing. If the refusal is lost on its way, the edge sends that batch
+/// again, and it could then be stored after its successor. So the successor is stored only when the edge, which has
+/// seen the refusal, sends it with another predecessor.
 struct BatchOrder {
-  /// The edges that had a batch refused, and will resend from their oldest batch.
-  private var repeating: Set<EdgeLoopID> = []
+  /// For each edge, the last attempt that this leader has appended in its current term.
+  private var lastAppended: [EdgeLoopID: UInt64] = [:]
 
-  /// Returns why a batch is refused, or nil to accept it. `other` is a reason that currently applies to all batches.
-  @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeLoopID, followsUnanswered: Bool)
-    -> ShardError?
-  {
-    if let other, other.isRetryable {
-      add(edge)
-    } else if !repeating.isEmpty {
-      if followsUnanswered, repeating.contains(edge) { return other ?? .electing }
-      remove(edge)
-    }
-    return other
+  /// Nil if the batch may be appended now.
+  func returned(_ attempt: BatchAttempt, from edge: EdgeLoopID) -> ReturnedBatch? {
+    guard attempt.predecessor != 0 else { return nil }
+    let last = lastAppended[edge, default: 0]
+    return attempt.predecessor == last ? nil : ReturnedBatch(attempt: attempt.number, missingAfter: last)
   }
 
-  mutating func add(_ edge: EdgeLoopID) { repeating.insert(edge) }
-  mutating func remove(_ edge: EdgeLoopID) { repeating.remove(edge) }
+  mutating func appended(_ attempt: BatchAttempt, from edge: EdgeLoopID) { lastAppended[edge] = attempt.number }
+
+  mutating func remove(_ edge: EdgeLoopID) { lastAppended[edge] = nil }
 }

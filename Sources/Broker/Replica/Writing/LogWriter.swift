@@ -43,6 +43,8 @@ final class LogWriter {
 
   func beginLeading() {
     admission.gate.reset()
+    // Another leader may have replaced the entries of an earlier term.
+    admission.order = BatchOrder()
     admission.stamp(role.group.lastTime)
   }
 
@@ -53,33 +55,36 @@ final class LogWriter {
 
   // MARK: Messages
 
-  /// `followsUnanswered` is nil for a batch of the replica itself.
+  /// `attempt` is nil for a batch of the replica itself.
   func publish(
-    _ batch: PublishBatch, from edge: EdgeLoopID, followsUnanswered: Bool? = nil, into output: inout ReplicaOutput
+    _ batch: PublishBatch, from edge: EdgeLoopID, attempt: BatchAttempt? = nil, into output: inout ReplicaOutput
   ) {
     if hasManyKeys(with: batch), role.appendRefusal == nil {
       proposeMemoryLimit(protectingKeys: true)
       // The limit must be in the log before the keys. Later, it would evict the oldest keys of all accounts.
       if proposedMemory != nil { appendCommands(into: &output) }
     }
-    var refusal = publishRefusal(batch.records.count)
-    if let followsUnanswered {
-      refusal = admission.order.refusal(refusal, from: edge, followsUnanswered: followsUnanswered)
+    if let refusal = publishRefusal(batch.records.count) {
+      return answers.refuseAll(batch, from: edge, refusal, into: &output)
     }
-    if let refusal {
-      answers.refuseAll(batch, from: edge, refusal, into: &output)
-      return
+    let withoutSpace = role.space.refusal(from: .low, bytes: batch.records.count).map {
+      role.space.refuseMessages(of: batch, $0)
     }
-    var batch = batch
-    if let refusal = role.space.refusal(from: .low, bytes: batch.records.count) {
-      if followsUnanswered != nil, refusal.isRetryable { admission.order.add(edge) }
-      let (rest, results) = role.space.refuseMessages(of: batch, refusal)
+    let rest = withoutSpace?.rest ?? batch
+    if !rest.entries.isEmpty, let attempt, let returned = admission.order.returned(attempt, from: edge) {
+      return output.replies.append(AddressedReply(edge: edge, reply: .returned(store.shard, returned)))
+    }
+    if rest.entries.count < batch.entries.count, let refused = withoutSpace?.refused {
       store.counters.refused += UInt64(batch.entries.count - rest.entries.count)
-      answers.add(edge, results)
+      answers.add(edge, refused)
       answers.flush(into: &output)
-      batch = rest
-      if batch.entries.isEmpty { return }
+    } else if let attempt {
+      admission.order.appended(attempt, from: edge)
     }
+    if !rest.entries.isEmpty { append(rest, from: edge, into: &output) }
+  }
+
+  private func append(_ batch: PublishBatch, from edge: EdgeLoopID, into output: inout ReplicaOutput) {
     var records = ByteBuffer(capacity: batch.records.count + ReplicaStore.footerRoom)
     let next = store.log.next
     var results: [PublishResult] = []
@@ -123,9 +128,6 @@ final class LogWriter {
     admission.gate.discardApplied(upTo: store.committed)
     answers.flush(into: &output)
   }
-
-  /// Notes that a batch was refused before it got here, see `BatchOrder`.
-  func expectRepetition(from edge: EdgeLoopID) { admission.order.add(edge) }
 
   func removeEdge(_ edge: EdgeLoopID) { admission.order.remove(edge) }
 

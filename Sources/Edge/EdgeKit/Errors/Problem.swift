@@ -107,7 +107,7 @@ extension Problem {
         "The requested messages are in a damaged part of the shard's log. See the node's log for details.")
     case .invalid(let reason):
       self.init(.badRequest, "The request cannot be stored: \(reason). Nothing was changed.")
-    case .overloaded:
+    case .overloaded, .notDelivered:
       self.init(.unavailable, "Too many requests are waiting for this shard. Slow down and try again.")
     case .tooManyReads:
       self.init(.unavailable, "Too many reads are waiting for this shard. Slow down and try again.")
@@ -183,7 +183,7 @@ extension ShardError {
   public var outcome: PublishOutcome {
     switch self {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum,
-      .feature, .quotaExceeded:
+      .feature, .quotaExceeded, .notDelivered:
       .refused
     case .invalid, .memoryFull, .userLimitReached: .refused
     // A failed write may have reached the disk.

@@ -25,7 +25,7 @@ extension NodeLoop {
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, readerWait: routing.readerWait(at: loop.now),
       clusterPort: clusterService?.peers.portReport, links: edgeLinks?.report,
-      unstoredDropped: stallGuards.reduce(edgeLinks?.unstoredDropped ?? 0) { $0 + $1.unstoredDropped }, load: load,
+      unstoredDropped: stallGuards.reduce(unstoredDropped) { $0 + $1.unstoredDropped }, load: load,
       mapVersion: usedMap.version, publishing: publishing, turnTimes: loop.turnTimes)
   }
 

@@ -4,6 +4,7 @@ internal import Core
 internal import Edge
 internal import EdgeKit
 internal import Hosting
+internal import Replica
 internal import Routing
 internal import ShardAPI
 internal import Wire
@@ -87,22 +88,43 @@ extension NodeLoop: ShardTransport {
   /// Passes on everything that this turn has produced for other event loops and other nodes.
   func flushOutgoing() {
     peerOutbox.removeAll { node, messages in
-      if let service = clusterService {
-        for message in messages { service.peers.send(message, to: node) }
-      } else {
-        outgoing[0].append(.toPeer(node, messages))
-      }
+      if index == 0 { sendOnLink(messages, to: node) } else { outgoing[0].append(.toPeer(node, messages)) }
     }
     flushMailboxes()
   }
 
+  /// Only on the first event loop. Raft and the services of the cluster repeat what a link drops, but routers must be told.
+  func sendOnLink(_ messages: [NodeMessage], to node: NodeID) {
+    for message in messages where clusterService?.peers.send(message, to: node) != true {
+      guard case .request(let shard, let request) = message else { continue }
+      giveBack(UndeliveredRequest(request: request, shard: shard, broker: node))
+    }
+  }
+
+  /// Answers a request in place of its shard, so that its router waits a moment and sends it again.
+  private func giveBack(_ undelivered: UndeliveredRequest) {
+    let request = undelivered.request
+    if case .unstored(let records) = request.operation { unstoredDropped += records.recordCount }
+    guard let reply = request.undelivered(to: undelivered.shard) else { return }
+    if request.edge.isRemote {
+      send(.toRemoteEdges([AddressedReply(edge: request.edge, reply: reply)]), to: request.edge.loopOfLink)
+    } else {
+      send(.brokerReplies([reply], from: undelivered.broker ?? plan.node), to: Int(request.edge.value))
+    }
+  }
+
   func flushMailboxes() {
+    var undelivered: [UndeliveredRequest] = []
     for loopIndex in outgoing.indices where !outgoing[loopIndex].isEmpty {
       let mailbox = plan.mailboxes[loopIndex]
-      stallGuards[loopIndex].prepare(&outgoing[loopIndex], receipts: mailbox.receiptCount, at: loop.runningTime)
+      stallGuards[loopIndex].prepare(
+        &outgoing[loopIndex], receipts: mailbox.receiptCount, at: loop.runningTime, undelivered: &undelivered)
       mailbox.post(contentsOf: outgoing[loopIndex])
       outgoing[loopIndex].clear()
     }
+    guard !undelivered.isEmpty else { return }
+    for request in undelivered { giveBack(request) }
+    flushMailboxes()
   }
 
   func isStalled(loop loopIndex: Int) -> Bool {

@@ -58,6 +58,8 @@ final class NodeLoop: EventLoopApplication {
   /// For each event loop.
   var outgoing: [[LoopMessage]]
   var stallGuards: [StallGuard]
+  /// Unstored messages that could not be passed on. One that was for several event loops counts for each.
+  var unstoredDropped = 0
   var isClosing = false
   private var hasClosedClients = false
   var pendingReports = Waiting<(reports: [LoopReport], then: ([LoopReport]) -> Void)>()
@@ -263,7 +265,7 @@ final class NodeLoop: EventLoopApplication {
       clusterService?.tick()
       requestEvidence()
       if hasClosedClients, broker?.isClosed ?? true { loop.stop() }
-      plan.sharedState.setIdle(plan.sharedState.isStopping && edge.connectionCount == 0, at: index)
+      if plan.sharedState.isStopping { plan.sharedState.setIdle(edge.connectionCount == 0, at: index) }
       tickEverySecond()
       tickStatusNotifier()
       tickMaintenanceRequests()
@@ -314,7 +316,7 @@ final class NodeLoop: EventLoopApplication {
     guard elapsed >= TimeSpan.seconds(1) else { return }
     lastSecondAt = loop.now
     clientHost.encryption?.closeExpired()
-    edge.limitConnections(to: plan.connectionLimit)
+    edge.limitConnections(to: plan.connectionLimit(shards: shardMap.count))
     let totals = edge.totals
     rateMeter.sample(published: totals.published, delivered: totals.delivered, over: elapsed)
     latencyWindow.sample(edge.latencies, at: loop.now)
@@ -369,7 +371,7 @@ final class NodeLoop: EventLoopApplication {
       broker?.isTimeUsable = isUsable
       broker?.timeDoubtedSince = doubtedSince
       edge.setTimeUsable(isUsable)
-    case .toPeer(let node, let messages): for message in messages { clusterService?.peers.send(message, to: node) }
+    case .toPeer(let node, let messages): sendOnLink(messages, to: node)
     case .remoteRequest(let shard, let request, let link):
       if !link.isReplaced { broker?.receive(.request(shard, request), at: loop.now, wall: loop.wallTime) }
     case .toRemoteEdges(let replies): edgeLinks?.answer(replies)

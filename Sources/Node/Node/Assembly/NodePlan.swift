@@ -293,16 +293,19 @@ extension NodePlan {
   }
 
   /// How many clients the node accepts now. It changes with the number of other nodes.
-  var connectionLimit: Int {
+  var connectionLimit: Int { connectionLimit(shards: shardCount) }
+
+  /// Takes no lock, because each event loop asks once a second.
+  func connectionLimit(shards: Int) -> Int {
     min(
       edge.maximumConnections,
       DescriptorBudget.connections(
-        within: machine.descriptorLimit(), configuration, shards: shardCount, peers: peerCount))
+        within: machine.descriptorLimit(), configuration, shards: shards, peers: peerCount))
   }
 
   var mostShards: Int { DescriptorBudget.shards(within: machine.descriptorLimit(), configuration, peers: peerCount) }
 
-  private var peerCount: Int { sharedState.peers.members.count { !$0.status.hasEnded } }
+  private var peerCount: Int { sharedState.runningPeerCount }
 
   /// Why an edge does not serve the brokers that its `--join` leads to, or nil.
   var wrongBrokers: String? {
@@ -344,7 +347,6 @@ final class NodeSharedState: Sendable {
     var hasMetBrokers = false
     var isClusterReplaced = false
     var unrelatedCluster: ClusterID?
-    var awaitsEvidence = true
     var clockProblem: String?
     var settledClock: NodeClock?
     var rulesFrom: String?
@@ -357,6 +359,8 @@ final class NodeSharedState: Sendable {
   private let stopping = Atomic<Bool>(false)
   private let left = Atomic<Bool>(false)
   private let rulesMissing = Atomic<Bool>(false)
+  private let hasEvidence = Atomic<Bool>(false)
+  private let runningPeers = Atomic(0)
   private let changes = Atomic<UInt64>(0)
   private let pushes = Atomic<UInt64>(0)
 
@@ -381,7 +385,11 @@ final class NodeSharedState: Sendable {
   /// The name of a node, or its identifier if the name is unknown.
   func name(of node: NodeID) -> String { peers.member(node)?.name ?? "node \(node)" }
 
-  func setPeers(_ peers: PeerView) { state.withLock { $0.peers = peers } }
+  func setPeers(_ peers: PeerView) {
+    state.withLock { $0.peers = peers }
+    runningPeers.store(peers.members.count { !$0.status.hasEnded }, ordering: .relaxed)
+  }
+  var runningPeerCount: Int { runningPeers.load(ordering: .relaxed) }
   var peers: PeerView { state.withLock { $0.peers } }
 
   var history: StatusHistory { state.withLock { $0.history } }
@@ -402,8 +410,8 @@ final class NodeSharedState: Sendable {
   func metBrokers() { state.withLock { $0.hasMetBrokers = true } }
 
   /// See `PublishingEvidence.isAwaited(after:)`.
-  var awaitsEvidence: Bool { state.withLock { $0.awaitsEvidence } }
-  func gotEvidence() { state.withLock { $0.awaitsEvidence = false } }
+  var awaitsEvidence: Bool { !hasEvidence.load(ordering: .acquiring) }
+  func gotEvidence() { hasEvidence.store(true, ordering: .releasing) }
 
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }

@@ -1,12 +1,25 @@
+internal import Broker
 internal import Core
 internal import Replica
 internal import ShardAPI
+internal import Wire
 
-/// Keeps the pushes of one event loop from piling up in the mailbox of another one that is stalled, for example by a
-/// disk that hangs. Unlike requests and their replies, pushes have no limit of their own.
+/// A request that did not get through to its shard.
+struct UndeliveredRequest {
+  let request: ShardRequest
+  let shard: ShardID
+  /// Nil for a shard of this node.
+  var broker: NodeID?
+}
+
+/// Keeps the messages of one event loop from piling up in the mailbox of another one that is stalled, for example by a
+/// disk that hangs. It treats that mailbox like a link without room:
 ///
-/// Like a link without room, it sends the end of a feed instead of its pushes. The subscribers' event loop later reads
-/// the stored messages from the log. Unstored ones are lost.
+/// - Requests go back to their routers. A router's own limits would not be enough: when a request times out, the router
+///   accepts the next one, while the old one still waits in the mailbox.
+/// - Messages between replicas are dropped, and Raft repeats them.
+/// - The end of a feed is sent instead of its pushes. The subscribers' event loop later reads the stored messages from
+///   the log. Unstored ones are lost.
 struct StallGuard {
   /// A loop is stalled if it has not taken its messages for this time.
   static let patience = TimeSpan.seconds(1)
@@ -25,18 +38,34 @@ struct StallGuard {
   }
 
   /// Call this before each post.
-  mutating func prepare(_ messages: inout [LoopMessage], receipts: Int, at now: RunningInstant) {
+  mutating func prepare(
+    _ messages: inout [LoopMessage], receipts: Int, at now: RunningInstant, undelivered: inout [UndeliveredRequest]
+  ) {
     if firstPost?.receipts != receipts {
       firstPost = (receipts, now)
       endedFeeds = EndedFeeds()
       hasReportedLoss = false
     } else if isStalled(receipts: receipts, at: now) {
       let isFirstLoss = !hasReportedLoss && messages.contains(where: \.hasUnstoredForOwnClients)
-      messages = messages.compactMap { withoutPushes($0) }
+      messages = messages.compactMap { withoutRequests($0, &undelivered) }.compactMap { withoutPushes($0) }
       guard isFirstLoss else { return }
       hasReportedLoss = true
       messages.append(.unstoredDropped)
     }
+  }
+
+  private func withoutRequests(_ message: LoopMessage, _ undelivered: inout [UndeliveredRequest]) -> LoopMessage? {
+    switch message {
+    case .broker(.request(let shard, let request)), .remoteRequest(let shard, let request, _):
+      undelivered.append(UndeliveredRequest(request: request, shard: shard))
+    case .toPeer(let node, let messages):
+      for case .request(let shard, let request) in messages {
+        undelivered.append(UndeliveredRequest(request: request, shard: shard, broker: node))
+      }
+    case .broker(.message), .linkReceived(_, .replica), .linkReceived(_, .heartbeats): break
+    default: return message
+    }
+    return nil
   }
 
   private mutating func withoutPushes(_ message: LoopMessage) -> LoopMessage? {

@@ -77,7 +77,8 @@ final class ClusterService: LinkHost, GossipHost {
     peers.tick()
     healthService.tick()
     port?.tick()
-    if saver.saved?.settings != plan.settings.file || saver.saved?.shardMap != peers.shardMap { saveKnowledge() }
+    let hasNewSettings = saver.saved?.settings.settings.version != settings.announced.version
+    if hasNewSettings || saver.saved?.shardMap != peers.shardMap { saveKnowledge() }
   }
 
   private func saveKnowledge() {

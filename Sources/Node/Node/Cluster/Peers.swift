@@ -103,9 +103,9 @@ final class Peers {
     }
   }
 
-  func send(_ message: NodeMessage, to node: NodeID) {
-    guard let port, !port.links.send(message, to: node), case .request(_, let request) = message else { return }
-    if case .unstored(let records) = request.operation { port.edgeLinks.unstoredDropped += records.recordCount }
+  /// Returns false if the message was dropped, because there is no link or the link is full.
+  @discardableResult func send(_ message: NodeMessage, to node: NodeID) -> Bool {
+    port?.links.send(message, to: node) ?? false
   }
 
   func owner(of shard: ShardID) -> Int { plan.owner(of: shard, in: shardMap) }

@@ -55,7 +55,7 @@ extension EdgeLinks {
       if !divided[index].entry.endedFeeds.contains(EndedFeeds.Feed(shard: push.shard, edge: loop)) {
         divided[index].pushes.append((loop, push))
       } else if case .unstored = addressed.reply {
-        unstoredDropped += push.recordCount
+        nodeLoop.unstoredDropped += push.recordCount
       }
     }
     return divided
@@ -76,7 +76,7 @@ extension EdgeLinks {
   }
 
   private func drop(_ push: FeedPush, for loop: EdgeLoopID, on entry: Entry, isUnstored: Bool) {
-    if isUnstored { return unstoredDropped += push.recordCount }
+    if isUnstored { return nodeLoop.unstoredDropped += push.recordCount }
     guard let notice = entry.endedFeeds.end(EndedFeeds.Feed(shard: push.shard, edge: loop)) else { return }
     links.answer(.reply(edge: loop, notice), on: entry.connection)
   }

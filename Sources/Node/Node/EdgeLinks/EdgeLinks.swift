@@ -30,11 +30,9 @@ final class EdgeLinks {
   }
 
   let links: LinkPort
-  /// Unstored messages that no link has taken. One that was for several event loops counts for each.
-  var unstoredDropped = 0
   private(set) var byNumber: [UInt16: Entry] = [:]
   private var byConnection: [ConnectionID: Entry] = [:]
-  private unowned let nodeLoop: NodeLoop
+  unowned let nodeLoop: NodeLoop
 
   init(_ links: LinkPort, on nodeLoop: NodeLoop) {
     self.links = links

@@ -388,6 +388,9 @@ struct MetricsPage {
       .gauge("tidings_unreachable_brokers", "Brokers that are alive, but to which this node has no link."),
       report.unreachable.count)
     writer.write(.gauge("tidings_links", "Open links to other nodes, in both directions."), ofLinks(\.linkCount))
+    writer.write(
+      .counter("tidings_link_overflows_total", "Messages that found their link full. Publishers are slowed down then."),
+      ofLinks(\.counters.overflows))
     writer.write(.gauge("tidings_link_queued_bytes", "Bytes queued for other nodes."), ofLinks(\.queuedBytes))
     writer.write(
       .gauge("tidings_remote_event_loops", "Event loops of other nodes that use this node's shards."),

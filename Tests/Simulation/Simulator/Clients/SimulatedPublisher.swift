@@ -48,14 +48,15 @@ final class SimulatedPublisher: SimulatedClient {
   func sendMessage(_ cluster: SimulatedCluster) {
     guard let socket = socket ?? connect(cluster) else { return publishFailed() }
     isWaiting = true
-    let property = cluster.ledger.properties.value(for: message)
-    if usesWebSocket { return cluster.send(WebSocketInput.frame(operation(cluster.plan, property)), through: socket) }
+    if usesWebSocket { return cluster.send(WebSocketInput.frame(operation(cluster)), through: socket) }
     var headers: [String] = []
     if setsIdempotencyKeys { headers.append("Idempotency-Key: \(message)") }
     if conditionalTopic != nil { headers.append("If-Match: \"\(head)\"") }
     let timeToLive = cluster.plan.timeToLive(of: message)
     if timeToLive > 0 { headers.append("Tidings-TTL: \(timeToLive)ms") }
-    if let property { headers.append("Tidings-Properties: \(PropertyCheck.name)=\(property)") }
+    if let property = cluster.ledger.properties.value(for: message) {
+      headers.append("Tidings-Properties: \(PropertyCheck.name)=\(property)")
+    }
     let method = cluster.plan.isRetained(message) ? "PUT" : "POST"
     cluster.send(
       HTTPExchange.request(
@@ -75,15 +76,11 @@ final class SimulatedPublisher: SimulatedClient {
   }
 
   /// The message as an operation of `tidings.v1`.
-  private func operation(_ plan: SimulationPlan, _ property: String?) -> String {
-    var text = "{\"op\":\"publish\",\"ref\":\(message),\"topic\":\"t\(topic)\""
+  private func operation(_ cluster: SimulatedCluster) -> String {
+    var text = ""
     if setsIdempotencyKeys { text += ",\"key\":\"\(message)\"" }
     if conditionalTopic != nil { text += ",\"ifMatch\":\(head)" }
-    let timeToLive = plan.timeToLive(of: message)
-    if timeToLive > 0 { text += ",\"ttl\":\"\(timeToLive)ms\"" }
-    if plan.isRetained(message) { text += ",\"retain\":true" }
-    if let property { text += ",\"properties\":{\"\(PropertyCheck.name)\":\"\(property)\"}" }
-    return text + ",\"data\":\"\(SimulatedMessage.payload(message, padding: plan.payloadBytes))\"}"
+    return cluster.operation(publishing: message, to: topic, with: text)
   }
 
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) {
@@ -150,6 +147,18 @@ final class SimulatedPublisher: SimulatedClient {
 }
 
 extension SimulatedCluster {
+  /// A message as an operation of `tidings.v1`. Each of the further `members` begins with a comma.
+  func operation(publishing message: UInt32, to topic: Int, with members: String = "") -> String {
+    var text = "{\"op\":\"publish\",\"ref\":\(message),\"topic\":\"t\(topic)\"" + members
+    let timeToLive = plan.timeToLive(of: message)
+    if timeToLive > 0 { text += ",\"ttl\":\"\(timeToLive)ms\"" }
+    if plan.isRetained(message) { text += ",\"retain\":true" }
+    if let property = ledger.properties.value(for: message) {
+      text += ",\"properties\":{\"\(PropertyCheck.name)\":\"\(property)\"}"
+    }
+    return text + ",\"data\":\"\(SimulatedMessage.payload(message, padding: plan.payloadBytes))\"}"
+  }
+
   func performNextAction(of publisher: SimulatedPublisher) {
     after(.milliseconds(1 + clientRandom.below(2 * plan.thinkMilliseconds))) { self.performNextAction(of: publisher) }
     if publisher.isWaiting {

@@ -97,6 +97,7 @@ final class SimulatedProcess: @unchecked Sendable {
       sizes.adjust(&settings)
       settings.observer = checker
     }
+    if let bytes = cluster.plan.linkPublishBytes { configuration.links.publishBytes = bytes }
     if let budget = cluster.plan.linkBudget {
       configuration.links.budgetBytes = budget.bytes
       configuration.links.reservedBytes = budget.reserved

@@ -27,6 +27,9 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   var isStuck = false
   /// It makes no step before this time. See `SlowJobs`.
   var heldUntil = Instant.zero
+  /// It loses its processor within a step that has input, after so many further looks at the clock. `meanwhile` runs
+  /// at that moment.
+  var preemption: (looks: Int, span: TimeSpan, meanwhile: () -> Void)?
 
   init(named name: String, in process: SimulatedProcess) {
     self.name = name
@@ -48,11 +51,28 @@ final class SimulatedThread: Poller, @unchecked Sendable {
 
   /// Returns how long the step has taken before this look at the clock.
   func work() -> TimeSpan {
+    if preemption != nil, !events.isEmpty { preemptIfDue() }
     defer {
       stepTime.nanoseconds += timeOfWork.nanoseconds
       processorTime.nanoseconds += timeOfWork.nanoseconds
     }
     return stepTime
+  }
+
+  private func preemptIfDue() {
+    preemption?.looks -= 1
+    // The main thread of a stopping node waits for this thread, which the simulation cannot do from within its step.
+    guard let (looks, span, meanwhile) = preemption, looks < 0, !process.isAskedToStop, !cluster.hasPreemptedThread
+    else { return }
+    preemption = nil
+    cluster.log("\(name) of \(process.computer.name) loses its processor for \(span.milliseconds) ms")
+    cluster.hasPreemptedThread = true
+    process.runningThread = nil
+    stepEndsAt = cluster.now + span + .microseconds(1)
+    meanwhile()
+    cluster.waitWithinStep(span)
+    process.runningThread = self
+    cluster.hasPreemptedThread = false
   }
 
   func wake() { schedule(after: .zero) }
@@ -68,6 +88,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   func end() {
     begin = nil
     step = nil
+    preemption = nil
   }
 
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) {

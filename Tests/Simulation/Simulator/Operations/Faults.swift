@@ -15,6 +15,7 @@ public enum FaultKind: String, CaseIterable, Sendable {
   case oneWayPartition = "one-way partition"
   case isolation = "node isolated"
   case linkCut = "link broken"
+  case preemptedLoop = "event loop stalled while its links break"
   case edgeKill = "edge killed"
   case edgePause = "edge paused"
   case termination = "node terminated"
@@ -92,6 +93,9 @@ extension SimulatedCluster {
       guard let link = pick(node.links) else { return false }
       log("a link of \(node.name) breaks")
       link.cut()
+    case .preemptedLoop:
+      guard !edge.isBroker, let loop = pick(edge.process?.eventLoops ?? []) else { return false }
+      preempt(loop, of: edge, afterLooks: random.below(30), for: .milliseconds(50 + random.below(1500)))
     case .clockJump: return jumpClock(of: broker, and: edge)
     case .clockDrift:
       // A new drift makes the monotonic clock jump, so it is only set while the process is stopped.
@@ -122,6 +126,12 @@ extension SimulatedCluster {
     case .damagedWriteAheadLog: return damageWriteAheadLog()
     }
     return true
+  }
+
+  /// Stops an event loop in the middle of a turn, and breaks the links of its node meanwhile. They are back before the
+  /// loop goes on, and has heard of that.
+  func preempt(_ loop: SimulatedThread, of node: SimulatedMachine, afterLooks looks: Int, for span: TimeSpan) {
+    loop.preemption = (looks, span, { [unowned self] in if injectsFaults { for link in node.links { link.cut() } } })
   }
 
   private func crash(_ machine: SimulatedMachine, cuttingPower: Bool = false) -> Bool {
@@ -314,6 +324,10 @@ extension SimulatedCluster {
     let (kind, suffix, bytes) = choices[random.below(choices.count)]
     return damage(kind, in: SimulationPlan.dataPath, of: broker, lastBytes: bytes) { $0.hasSuffix(suffix) }
   }
+}
+
+extension SimulatedProcess {
+  var eventLoops: [SimulatedThread] { threads.filter { $0.name.hasPrefix("loop-") } }
 }
 
 extension SimulatedMachine {

@@ -51,7 +51,7 @@ extension FaultKind {
     case .failedOperation: [.failingOperations, .failingMajority]
     case .failingOperations: [.failingOperations, .failingOperations]
     // Clocks always drift. An edge that stays away is no part of the cluster, and a drain is an operator's wish.
-    case .newLeaderKill, .clockDrift, .edgeKill, .edgePause, .drain: []
+    case .newLeaderKill, .clockDrift, .edgeKill, .edgePause, .preemptedLoop, .drain: []
     // Damage stays by itself, until the broker has repaired it.
     case .damagedState, .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote, .silentDamage,
       .damagedWriteAheadLog:

@@ -179,7 +179,7 @@ final class ReplicaGroupHarness {
   }
 
   @discardableResult func publish(
-    _ payload: String, topic: String = "t", key: String = "", followsUnanswered: Bool = false, at member: Member
+    _ payload: String, topic: String = "t", key: String = "", as attempt: BatchAttempt = BatchAttempt(), at member: Member
   ) -> Ticket {
     let batch = PublishBatch()
     let record = RecordDraft()
@@ -188,7 +188,7 @@ final class ReplicaGroupHarness {
     batch.entries.append(
       PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))
     var request = ShardRequest.publish(batch, from: EdgeLoopID(1))
-    request.followsUnanswered = followsUnanswered
+    request.attempt = attempt
     receive(request, at: member)
     return Ticket(lastTicket)
   }

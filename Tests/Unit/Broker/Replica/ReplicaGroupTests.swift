@@ -50,11 +50,9 @@ import Testing
     let group = try ReplicaGroupHarness(3)
     for member in group.members { group.publish("first", at: member) }
     let leader = try group.elect()
-    #expect(
-      group.outcome(of: group.publish("second", followsUnanswered: true, at: leader), at: leader) == .refused(.electing)
-    )
-    group.publish("first", at: leader)
-    group.publish("second", followsUnanswered: true, at: leader)
+    group.publish("second", as: BatchAttempt(number: 2, predecessor: 1), at: leader)
+    group.publish("first", as: BatchAttempt(number: 3), at: leader)
+    group.publish("second", as: BatchAttempt(number: 4, predecessor: 3), at: leader)
     group.run(milliseconds: 300)
     #expect(try group.contents(of: leader).map(\.payload) == ["first", "second"])
   }
@@ -72,8 +70,27 @@ import Testing
     group.run(milliseconds: 200)
     let first = group.publish("first", at: leader)
     leader.replica?.diskSpace.level = .ample
-    let second = group.publish("second", followsUnanswered: true, at: leader)
-    #expect([first, second].map { group.outcome(of: $0, at: leader) } == [.refused(.electing), .refused(.electing)])
+    group.publish("second", as: BatchAttempt(number: 2, predecessor: 1), at: leader)
+    #expect(group.outcome(of: first, at: leader) == .refused(.electing))
+    #expect(returned(by: leader) == [ReturnedBatch(attempt: 2, missingAfter: 0)])
+  }
+
+  @Test("A leader returns the batches behind one that was lost on its way, and says which one it had last")
+  func lostBatch() throws {
+    let group = try ReplicaGroupHarness(3)
+    let leader = try group.elect()
+    group.publish("first", as: BatchAttempt(number: 7), at: leader)
+    group.publish("third", as: BatchAttempt(number: 9, predecessor: 8), at: leader)
+    group.publish("fourth", as: BatchAttempt(number: 10, predecessor: 9), at: leader)
+    #expect(returned(by: leader) == [9, 10].map { ReturnedBatch(attempt: $0, missingAfter: 7) })
+    group.publish("second", as: BatchAttempt(number: 11, predecessor: 7), at: leader)
+    group.publish("third", as: BatchAttempt(number: 12, predecessor: 11), at: leader)
+    group.run(milliseconds: 300)
+    #expect(try group.contents(of: leader).map(\.payload) == ["first", "second", "third"])
+  }
+
+  private func returned(by member: ReplicaGroupHarness.Member) -> [ReturnedBatch] {
+    member.replies.compactMap { if case .returned(_, let batch) = $0.reply { batch } else { nil } }
   }
 
   @Test(

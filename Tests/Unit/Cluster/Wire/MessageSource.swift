@@ -202,7 +202,7 @@ struct MessageSource {
       .topics(after: offset()), .state(at: Offset(9), position: .max), .entries(after: offset()),
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
-    requests[1].followsUnanswered = true
+    requests[1].attempt = BatchAttempt(number: 1 << 40, predecessor: 7)
     for records in [Bytes(), unstoredRecords()] {
       requests.append(ShardRequest(edge: edge(), ticket: .none, .unstored(records)))
     }
@@ -296,7 +296,7 @@ struct MessageSource {
       .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost,
       .quotaExceeded, .retryTooLate,
-      .tooManyReads, .split,
+      .tooManyReads, .split, .notDelivered,
       .incomplete, StreamRefusal.newerEpoch(random.next()).error,
     ]
   }
@@ -331,6 +331,7 @@ struct MessageSource {
     replies.append(.newLeader(NodeID(7), of: shard()))
     replies.append(.unstored(FeedPush(shard: shard(), pieces: [unstoredRecords()], upTo: offset())))
     replies += [.unstoredAnswer(shard(), nil), .unstoredAnswer(shard(), .notLeader(NodeID(7)))]
+    replies.append(.returned(shard(), ReturnedBatch(attempt: 1 << 40, missingAfter: 7)))
     replies.append(.epochEnded(shard(), Epoch.End(before: Epoch(2), ShardMap(3))))
     let gaps: [ReadGap?] = [
       nil, ReadGap(reason: .expired, from: Offset(.max), to: offset(), skipped: random.next()),

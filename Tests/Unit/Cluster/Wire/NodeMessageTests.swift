@@ -23,7 +23,7 @@ struct NodeMessageTests {
     switch message {
     case .request(let shard, let request):
       return
-        "\(shard) \(request.edge) \(request.epoch) \(request.ticket) \(request.account) \(request.followsUnanswered) \(meaning(request.operation))"
+        "\(shard) \(request.edge) \(request.epoch) \(request.ticket) \(request.account) \(request.attempt) \(meaning(request.operation))"
     case .sharedPush(let shared):
       var pushes: [String] = []
       shared.forEach { pushes.append(meaning(.reply(edge: $0, $1))) }

@@ -106,14 +106,79 @@ import Testing
     #expect(fixture.sent(to: Self.b) == [[1], [2]], "an answer to an older attempt")
   }
 
-  @Test("The shard learns where the batches that it has refused begin again")
-  func repetition() {
+  @Test("Each batch names the unanswered one before it, also when they are sent again")
+  func predecessors() {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
     for number in 1...2 { fixture.publish(number) }
     fixture.flush()
     fixture.answer(Self.a, 1, .refused(.electing))
     fixture.advance(.milliseconds(100))
-    #expect(fixture.removeSends().map(\.request.followsUnanswered) == [false, true, false, true])
+    let attempts = fixture.removeSends().map(\.request.attempt)
+    #expect(attempts.map(\.number) == [1, 2, 3, 4] && attempts.map(\.predecessor) == [0, 1, 0, 3])
+  }
+
+  @Test("A lost batch and the returned ones behind it are sent again once, and a newer batch waits for them")
+  func lostBatch() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    for number in 1...4 { fixture.publish(number) }
+    fixture.flush()
+    _ = fixture.removeSends()
+    fixture.receive(Self.a, .returned(ShardID(0), ReturnedBatch(attempt: 3, missingAfter: 1)))
+    fixture.publish(5)
+    fixture.advance(.milliseconds(50))
+    #expect(fixture.sent(to: Self.a) == [[2], [3]])
+    for attempt in [4, 3] as [UInt64] {
+      fixture.receive(Self.a, .returned(ShardID(0), ReturnedBatch(attempt: attempt, missingAfter: 1)))
+    }
+    fixture.advance(.milliseconds(50))
+    #expect(fixture.sent(to: Self.a) == [[2], [3], [4], [5]])
+    #expect(fixture.removeSends().map(\.request.attempt.predecessor) == [1, 5, 6, 7])
+  }
+
+  @Test("A publish that finds its link full until its timeout is refused as too much, and is certainly not stored")
+  func fullLink() throws {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    fixture.publish(1)
+    for _ in 0..<170 {
+      fixture.advance(.milliseconds(50))
+      for send in fixture.removeSends() { fixture.receive(Self.a, try #require(send.request.undelivered(to: send.shard))) }
+    }
+    #expect(fixture.outcomes(of: 1) == [.refused(.overloaded)])
+  }
+
+  @Test("A change of filters that finds its link full ends the feed, so that the edge opens it again")
+  func filtersOnFullLink() throws {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    let change = ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [])))
+    fixture.submit(change)
+    fixture.flush()
+    fixture.receive(Self.a, try #require(change.undelivered(to: ShardID(0))))
+    #expect(fixture.endings == 1)
+  }
+
+  @Test("A router leaves a broker that has not answered for 3 s, also if it only has subscribers", arguments: [true, false])
+  func silentBroker(publishes: Bool) {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    let change = ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [])))
+    if publishes { fixture.publish(1) } else { fixture.submit(change) }
+    fixture.flush()
+    let leaders = (1...3).map { _ in
+      fixture.advance(.seconds(1))
+      return fixture.router.leader(of: ShardID(0))
+    }
+    #expect(leaders == [Self.a, Self.a, Self.b])
+  }
+
+  @Test("On a slow network, batches are not sent again while the results of earlier ones arrive")
+  func slowNetwork() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    for number in 1...6 { fixture.publish(number) }
+    fixture.flush()
+    for number in 1...6 {
+      fixture.advance(.seconds(1))
+      fixture.answer(Self.a, number, .accepted(Offset(UInt64(number)), WallTime(milliseconds: 0)))
+    }
+    #expect(fixture.removeSends().count == 6)
   }
 
   @Test("If a leader hangs, its publishes go to the next leader as soon as that one announces itself")
@@ -436,7 +501,7 @@ import Testing
     fixture.publish(1)
     fixture.flush()
     fixture.advance(.seconds(4))
-    #expect(fixture.sent(to: Self.a) == [[1], [1]])
+    #expect(fixture.sent(to: Self.b) == [[1]])
     fixture.answer(Self.a, 1, .refused(refusal))
     #expect(fixture.outcomes(of: 1) == [.refused(.unknownOutcome)])
   }
