@@ -3147,6 +3147,9 @@ components:
         ttl: {$ref: "#/components/schemas/Span"}
         lease: {$ref: "#/components/schemas/Span"}
         ifMatch: {type: [string, integer]}
+        ifStored:
+          type: string
+          description: The `key` of an earlier message of this topic. Without that message, this one fails with the status 424.
         retain: {type: boolean}
         stored: {type: boolean, default: true, description: "`false`: the message only reaches current subscribers."}
         close: {type: boolean, description: "The message is the last one of its topic. Without data, it only closes the topic."}

@@ -67,6 +67,8 @@ public enum ShardError: Error, Sendable, Equatable {
   /// `If-Match` named another offset than the newest one of the topic, which is given here. 0 means that the topic has
   /// no messages.
   case headMoved(Offset)
+  /// The message that `ifStored` names is not stored.
+  case predecessorMissing
   /// The topic is closed, and accepts no more messages. Its last record has this offset.
   case topicClosed(Offset)
   /// The records of a request have not arrived together. Nothing was appended.
@@ -134,7 +136,7 @@ extension ShardError {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed, .notDelivered: true
     case .invalid, .memoryFull, .userLimitReached: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
-    case .quotaExceeded, .retryTooLate, .tooManyReads, .split: false
+    case .quotaExceeded, .retryTooLate, .tooManyReads, .split, .predecessorMissing: false
     }
   }
 }

@@ -80,6 +80,8 @@ public final class PublishBatch: @unchecked Sendable {
   /// The encoded records, in the order of `entries`.
   public var records: ByteBuffer
   public var entries: [PublishEntry]
+  /// See `PublishEntry.predecessor`.
+  public var predecessorKeys: [Bytes] = []
   /// Whether its messages are not stored. Then the router takes its records, and answers it.
   public var isUnstored = false
 
@@ -94,6 +96,16 @@ public final class PublishBatch: @unchecked Sendable {
     records = ByteBuffer(capacity: capacity)
     entries = []
   }
+
+  /// Adds the key that an entry names as its `predecessor`, and returns its index.
+  public func addPredecessor(_ key: Bytes) -> UInt16 {
+    // Such an entry has a record with a topic, so a batch has fewer of them than `UInt16.max`.
+    predecessorKeys.append(key)
+    return UInt16(predecessorKeys.count - 1)
+  }
+
+  /// The memory of its records and conditions.
+  public var byteCount: Int { predecessorKeys.reduce(records.count) { $0 + $1.count } }
 }
 
 /// The properties of one record of a batch that are not stored with the record.
@@ -109,6 +121,9 @@ public struct PublishEntry: Sendable {
   public var continuesRequest: Bool
   /// A new topic or value may use the capacity that the `Quota` reserves for servers.
   public var isFromServer: Bool
+  /// `ifStored`: the publish is refused unless its topic has a message with this idempotency key. It is an index into
+  /// `PublishBatch.predecessorKeys`, so that an entry holds no reference and is cheap to copy.
+  public var predecessor: UInt16?
 
   public init(
     ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false,

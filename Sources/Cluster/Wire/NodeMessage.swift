@@ -98,7 +98,8 @@ public enum NodeMessage: Sendable {
       }
     case .reply(_, let reply):
       switch reply {
-      case .published, .returned, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epochEnded: .live
+      case .published, .returned, .interest, .push, .unstored, .unstoredAnswer, .feedEnded, .newLeader, .epochEnded:
+        .live
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }

@@ -7,7 +7,7 @@ extension ShardError: Coded {
     .invalid(""), .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0),
     .quotaExceeded,
     .retryTooLate, .tooManyReads, .split, .userLimitReached(UserLimitRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
-    .notDelivered,
+    .notDelivered, .predecessorMissing,
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -38,7 +38,8 @@ extension ShardError: Coded {
           UserLimitRefusal(
             ownBytes: c.number(refusal.ownBytes), size: c.number(refusal.size),
             waitSeconds: c.number(refusal.waitSeconds))))
-    case .notDelivered: c.kind(20, self)
+    case .notDelivered: c.kind(19, self)
+    case .predecessorMissing: c.kind(20, self)
     }
   }
 }

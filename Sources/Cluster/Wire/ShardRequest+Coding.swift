@@ -4,8 +4,8 @@ public import ShardAPI
 // A request is u32 edge, u16 epoch and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A
 // batch is coded by hand:
 //   u64 attempt, u64 predecessor, u32 count,
-//   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is
-//   one, each; records
+//   then u8 flags (1 wants answer, 2 condition, 4 continues request, 8 from server, 16 predecessor), u64 ticket,
+//   and if there is one, u64 expected head and u16 length with the predecessor's key, each; records
 
 private enum RequestPart: UInt8 {
   case other = 0
@@ -17,6 +17,7 @@ private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
 private let isFromServer: UInt8 = 8
+private let hasPredecessor: UInt8 = 16
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
@@ -145,9 +146,16 @@ extension ByteBuffer {
     for entry in batch.entries {
       append(
         (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
-          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0))
+          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0)
+          | (entry.predecessor != nil ? hasPredecessor : 0))
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
+      if let predecessor = entry.predecessor {
+        let key = batch.predecessorKeys[Int(predecessor)]
+        guard let length = UInt16(exactly: key.count) else { throw .tooLong }
+        append(littleEndian: length)
+        append(key)
+      }
     }
     batch.records.withBytes { append($0) }
   }
@@ -190,17 +198,24 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   private mutating func batch(in payload: Bytes) throws(WireError) -> PublishBatch {
     let count = try count(atMost: WireLimits.publishes, size: 9 + RecordLayout.headerSize)
+    let batch = PublishBatch()
     var entries: [PublishEntry] = []
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer else { throw .unknownPart(flags) }
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPredecessor else {
+        throw .unknownPart(flags)
+      }
       let ticket = try ticket()
       let head = flags & hasCondition != 0 ? try clientOffset() : nil
       entries.append(
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
           continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0))
+      guard flags & hasPredecessor != 0 else { continue }
+      guard batch.predecessorKeys.count < UInt16.max else { throw .tooLong }
+      let key = try skip(Int(try u16()))
+      entries[entries.count - 1].predecessor = batch.addPredecessor(Bytes(copying: payload.bytes.extracting(key)))
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }
@@ -211,7 +226,7 @@ extension FieldReader<WireError> {
       at += entries[index].length
     }
     guard at == memory.byteCount else { throw .trailingBytes }
-    let batch = PublishBatch(capacity: drafts.count)
+    batch.records = ByteBuffer(capacity: drafts.count)
     batch.records.append(drafts)
     batch.entries = entries
     return batch

@@ -224,7 +224,7 @@ struct RoutedBatch {
     self.edge = edge
     self.batch = batch
     requestedAt = now
-    bytes = batch.records.count
+    bytes = batch.byteCount
     for index in batch.entries.indices where !batch.entries[index].wantsAnswer {
       lastTicket &+= 1
       batch.entries[index].ticket = Ticket(.router, lastTicket)
@@ -257,7 +257,7 @@ struct RoutedBatch {
     assert(sentTo == nil, "a reply of the parent would not find the entries that move to its child")
     var part = self
     part.batch = batch.filter { index, record in isOpen(index) && half.has(topic: record.topic) }
-    part.bytes = part.batch.records.count
+    part.bytes = part.batch.byteCount
     part.firstOpen = Entry()
     part.answeredEarly = []
     return part.isAnswered ? nil : part
@@ -355,6 +355,7 @@ extension PublishBatch {
   func filter(_ isIncluded: (_ entry: Int, RecordView) -> Bool) -> PublishBatch {
     let part = PublishBatch()
     part.isUnstored = isUnstored
+    part.predecessorKeys = predecessorKeys
     var position = 0
     for (index, entry) in entries.enumerated() {
       let record = RecordView(trusting: records.readPointer + position)

@@ -223,7 +223,7 @@ extension ShardRouter {
       routes[index].markLeaderless(at: now)
       changeLeader(index, to: other(than: broker), into: &output)
     case .journalFailed, .damaged, .unknownOutcome, .diskFull, .headMoved, .topicClosed, .incomplete, .feature,
-      .quotaExceeded, .retryTooLate:
+      .quotaExceeded, .retryTooLate, .predecessorMissing:
       changeLeader(index, to: other(than: broker), into: &output)
     }
   }

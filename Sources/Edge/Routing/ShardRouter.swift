@@ -246,8 +246,9 @@ public struct ShardRouter: ~Copyable {
   }
 
   /// Each batch names the one before it, so the shard stores them in the order in which they were published.
-  private mutating func flushPublishes(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput)
-  {
+  private mutating func flushPublishes(
+    _ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput
+  ) {
     var room = settings.maximumHeldBytes
     var predecessor: UInt64 = 0
     for batch in routes[index].publishes.indices {

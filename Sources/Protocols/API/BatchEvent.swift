@@ -5,7 +5,7 @@ internal import ShardAPI
 
 /// The location of one event and its fields in the body of a batch.
 ///
-/// Most events are *plain*: they have only a topic, data, a type and a key, and their strings contain no escapes. Plain
+/// Most events are *plain*: they have only a topic, data, a type, a key and `ifStored`, and their strings contain no escapes. Plain
 /// events are published straight from the body, because decoding them into an `EventDraft` would double the cost of a
 /// message. All other events go through `EventDraft`, including invalid ones, for which it has the error messages.
 struct BatchEvent {
@@ -15,6 +15,7 @@ struct BatchEvent {
   private(set) var topic = 0..<0
   private var type = 0..<0
   private var key = 0..<0
+  private var predecessorKey: Range<Int>?
   private var data: Range<Int>?
   private var isJSON = false
   private var needsDecoding = false
@@ -42,6 +43,8 @@ struct BatchEvent {
       isJSON = !isString
     } else if isString, JSONText.member(member, in: text, isNamed: "key") {
       key = value
+    } else if isString, JSONText.member(member, in: text, isNamed: "ifStored") {
+      predecessorKey = value
     } else if isString, JSONText.member(member, in: text, isNamed: "type") {
       type = value
     } else {
@@ -62,6 +65,7 @@ struct BatchEvent {
     // A JSON string without escapes is UTF-8 without control characters.
     message.draft.flags = isJSON ? [.text, .json] : .text
     message.number = number
+    if let predecessorKey { message.predecessorKey = Bytes(copying: body.extracting(predecessorKey)) }
     try client.publish(&message)
     return true
   }

@@ -23,6 +23,7 @@ public struct EventDraft {
   var clearsValue = false
   var timeToLive: UInt32 = 0
   var expectedHead: Offset?
+  var predecessorKey: Bytes?
   /// Without data and type, the event only renews this lease.
   var lease: Lease?
   var properties = MessageProperties()
@@ -80,6 +81,9 @@ public struct EventDraft {
         case "key":
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'key' must be a string.")) }
           event.key = try JSONText.string(input, member.value)
+        case "ifStored":
+          guard member.kind == .string else { return .failure(Problem(.badRequest, "'ifStored' must be a string.")) }
+          event.predecessorKey = try JSONText.bytes(input, member.value)
         case "retain":
           guard member.kind == .boolean else {
             return .failure(Problem(.badRequest, "'retain' must be true or false."))
@@ -189,6 +193,7 @@ public struct EventDraft {
     message.draft.timeToLiveMilliseconds = timeToLive
     message.number = number
     message.expectedHead = expectedHead
+    message.predecessorKey = predecessorKey
     try client.publish(&message, with: properties)
   }
 
@@ -222,6 +227,9 @@ public struct EventDraft {
       event.isJSON = MediaType.isJSON(0..<value.count, in: value.bytes)
     }
     guard !key.utf8.contains(0) else { return .failure(Problem(.badRequest, "'key' must not contain U+0000.")) }
+    guard predecessorKey?.withUnsafeBytes({ $0.contains(0) }) != true else {
+      return .failure(Problem(.badRequest, "'ifStored' must not contain U+0000."))
+    }
     guard key.utf8.count <= RequestLimits.keyLength else {
       return .failure(Problem(.badRequest, "'key' can have at most \(RequestLimits.keyLength) bytes."))
     }

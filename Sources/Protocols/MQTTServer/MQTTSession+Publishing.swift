@@ -119,7 +119,7 @@ extension MQTTPublishOutcome {
       case .memoryFull, .userLimitReached: self = .refused(.quotaExceeded, Problem(refusal).detail)
       case .keysFull: self = .refusedTemporarily(.quotaExceeded, Problem(refusal).detail)
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
-      case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
+      case .damaged, .headMoved, .predecessorMissing, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
       case .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .journalFailed, .overloaded, .tooManyReads,
         .split, .notDelivered:

@@ -179,6 +179,7 @@ extension ShardError {
   var code: StaticString {
     switch self {
     case .headMoved: "precondition-failed"
+    case .predecessorMissing: "predecessor-missing"
     case .topicClosed: "topic-closed"
     case .diskFull: "disk-full"
     case .memoryFull: "memory-full"

@@ -112,7 +112,9 @@ struct EventLoopScenarios {
         try cluster.wait(.milliseconds(50))
         cluster.preempt(loop, of: edge, afterLooks: round, for: .milliseconds(2500))
         for publisher in publishers { publisher.publish(cluster) }
-        try cluster.wait(until: "all messages are stored") { publishers.allSatisfy { $0.acknowledgedCount == 2 * round } }
+        try cluster.wait(until: "all messages are stored") {
+          publishers.allSatisfy { $0.acknowledgedCount == 2 * round }
+        }
         try cluster.wait(.seconds(6))
       }
     }

@@ -58,10 +58,15 @@ struct PublishAdmission {
           continue
         }
         let last = Offset(offset.value + UInt64(parts))
+        var lacksPredecessor = false
+        if let predecessor = entry.predecessor {
+          let key = batch.predecessorKeys[Int(predecessor)]
+          lacksPredecessor = !gate.hasMessage(withKey: key, on: record.topic, at: stamped, over: &store.state)
+        }
         let outcome: PublishResult.Outcome
         switch gate.admit(
           record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead,
-          isFromServer: entry.isFromServer, at: last, time: stamped,
+          lacksPredecessor: lacksPredecessor, isFromServer: entry.isFromServer, at: last, time: stamped,
           over: &store.state)
         {
         case .accept(var previous):
@@ -85,6 +90,9 @@ struct PublishAdmission {
         case .headMoved(let head):
           store.counters.refused += 1
           outcome = .refused(.headMoved(head))
+        case .predecessorMissing:
+          store.counters.refused += 1
+          outcome = .refused(.predecessorMissing)
         case .memoryFull:
           store.counters.refused += 1
           outcome = .refused(.memoryFull)

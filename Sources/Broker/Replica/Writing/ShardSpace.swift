@@ -133,6 +133,7 @@ struct ShardSpace {
   /// request is always refused.
   func refuseMessages(of batch: PublishBatch, _ refusal: ShardError) -> (rest: PublishBatch, refused: [PublishResult]) {
     let rest = PublishBatch()
+    rest.predecessorKeys = batch.predecessorKeys
     let entries = batch.entries
     let acceptsChanges = self.refusal(from: .critical) == nil
     var results: [PublishResult] = []

@@ -18,6 +18,7 @@ public struct PublishGate {
     /// An edge repeats a message whose key may have been removed.
     case retryTooLate
     case headMoved(Offset)
+    case predecessorMissing
     /// The topics and current values of the shard, or those of the record's owner, would take too much memory.
     case memoryFull
     /// The record's owner has reached its limit of bytes in the log.
@@ -80,13 +81,19 @@ public struct PublishGate {
   ///
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
-    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, isFromServer: Bool = false,
+    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, lacksPredecessor: Bool = false,
+    isFromServer: Bool = false,
     at offset: Offset, time: WallTime,
     over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
+    if lacksPredecessor {
+      // A queue of 1,000 messages for a closed topic then fails with one request, instead of one message at a time.
+      let isInVain = !TopicChange.isIn(record) && isClosed(record.topic, over: &state)
+      return isInVain ? .closed(newest(record.topic, over: &state)) : .predecessorMissing
+    }
     let account = rules.areSpecific ? limitedAccount(of: record) : nil
     if let account, hasReached(account.limit, in: account.name, record, over: &state) { return .ownerFull }
     if state.memory.protectsKeys, evictsAnotherKey(key, at: time, over: &state) { return .keysFull }
@@ -158,6 +165,13 @@ public struct PublishGate {
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
     note(key, at: offset, time)
     return .accept(previous: previous)
+  }
+
+  /// Whether the topic has a message with this idempotency key, as far as the shard remembers.
+  @inline(never) public mutating func hasMessage(
+    withKey key: Bytes, on topic: UnsafeRawBufferPointer, at time: WallTime, over state: inout ShardState
+  ) -> Bool {
+    key.withUnsafeBytes { earlierUse(of: $0, on: topic, at: time, over: &state) != nil }
   }
 
   @inline(always) private mutating func earlierUse(

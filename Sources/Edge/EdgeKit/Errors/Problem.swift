@@ -8,7 +8,7 @@ public struct Problem: Error {
     case badRequest = 400, unauthorized = 401, forbidden = 403, notFound = 404, methodNotAllowed = 405, notAcceptable =
       406, requestTimeout = 408
     case conflict = 409, gone = 410, preconditionFailed = 412, contentTooLarge = 413, unsupportedMediaType = 415,
-      tooManyRequests = 429
+      failedDependency = 424, tooManyRequests = 429
     case internalError = 500, unavailable = 503, insufficientStorage = 507
   }
 
@@ -63,6 +63,11 @@ extension Problem {
           ? "If-Match does not match, because the topic has no messages yet. Read the topic again before you retry."
           : "If-Match does not match the topic's newest offset, which is \(head). Read the topic again before you retry."
       )
+    case .predecessorMissing:
+      self.init(
+        .failedDependency,
+        "This topic has no message with the key in 'ifStored', so this message was not stored either. Send that message"
+          + " first, or omit 'ifStored'.")
     case .topicClosed:
       self.init(.conflict, "This topic is closed and accepts no more messages. Publish to another topic.")
     case .incomplete:
@@ -183,7 +188,7 @@ extension ShardError {
   public var outcome: PublishOutcome {
     switch self {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum,
-      .feature, .quotaExceeded, .notDelivered:
+      .feature, .quotaExceeded, .notDelivered, .predecessorMissing:
       .refused
     case .invalid, .memoryFull, .userLimitReached: .refused
     // A failed write may have reached the disk.

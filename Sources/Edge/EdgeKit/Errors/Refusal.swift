@@ -16,7 +16,7 @@ public enum RefusalReason: UInt8, CaseIterable, Sendable {
       case .forbidden: problem.cause == .quotaExceeded ? .limit : .forbidden
       case .badRequest, .notFound, .methodNotAllowed, .notAcceptable, .requestTimeout, .gone, .unsupportedMediaType:
         .invalid
-      case .conflict, .preconditionFailed: .conflict
+      case .conflict, .preconditionFailed, .failedDependency: .conflict
       case .contentTooLarge: .tooLarge
       case .tooManyRequests: .limit
       case .insufficientStorage, .internalError: .storage

@@ -12,6 +12,8 @@ public struct NewMessage: ~Copyable, ~Escapable {
   public var number: UInt32?
   /// The message is stored only if this is the newest offset of its topic.
   public var expectedHead: Offset?
+  /// The message is stored only if its topic has one of the same publisher with this idempotency key.
+  public var predecessorKey: Bytes?
   /// The shard stores the messages of one request together or not at all. Only the last one has a result.
   public var continuesRequest = false
   public var endsRequest = true

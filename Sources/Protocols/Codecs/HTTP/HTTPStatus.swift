@@ -29,6 +29,7 @@ public enum HTTPStatus: UInt16, CaseIterable, Sendable {
   case expectationFailed = 417
   case misdirectedRequest = 421
   case unprocessableContent = 422
+  case failedDependency = 424
   case upgradeRequired = 426
   case preconditionRequired = 428
   case tooManyRequests = 429
@@ -73,6 +74,7 @@ public enum HTTPStatus: UInt16, CaseIterable, Sendable {
     case .expectationFailed: "Expectation Failed"
     case .misdirectedRequest: "Misdirected Request"
     case .unprocessableContent: "Unprocessable Content"
+    case .failedDependency: "Failed Dependency"
     case .upgradeRequired: "Upgrade Required"
     case .preconditionRequired: "Precondition Required"
     case .tooManyRequests: "Too Many Requests"

@@ -161,7 +161,8 @@ import Testing
           #expect(page.upTo.value > reader.cursor || page.upTo == page.committed)
           reader.seen += Seen.all(page.pieces).filter { $0.offset > reader.cursor }
           reader.cursor = max(reader.cursor, page.upTo.value)
-        case .history, .interest, .owned, .feature, .newLeader, .unstored, .unstoredAnswer, .epochEnded, .returned: break
+        case .history, .interest, .owned, .feature, .newLeader, .unstored, .unstoredAnswer, .epochEnded, .returned:
+          break
         }
       }
       harness.replies = []

@@ -179,7 +179,8 @@ final class ReplicaGroupHarness {
   }
 
   @discardableResult func publish(
-    _ payload: String, topic: String = "t", key: String = "", as attempt: BatchAttempt = BatchAttempt(), at member: Member
+    _ payload: String, topic: String = "t", key: String = "", ifStored: String? = nil,
+    as attempt: BatchAttempt = BatchAttempt(), at member: Member
   ) -> Ticket {
     let batch = PublishBatch()
     let record = RecordDraft()
@@ -187,6 +188,7 @@ final class ReplicaGroupHarness {
     lastTicket += 1
     batch.entries.append(
       PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))
+    batch.entries[0].predecessor = ifStored.map { batch.addPredecessor(Bytes($0)) }
     var request = ShardRequest.publish(batch, from: EdgeLoopID(1))
     request.attempt = attempt
     receive(request, at: member)

@@ -89,6 +89,24 @@ import Testing
     #expect(try group.contents(of: leader).map(\.payload) == ["first", "second", "third"])
   }
 
+  @Test(
+    "A message with ifStored is stored only behind the message of its topic that has this key, also at a new leader")
+  func predecessor() throws {
+    let group = try ReplicaGroupHarness(3)
+    let first = try group.elect()
+    let early = group.publish("second", key: "b", ifStored: "a", at: first)
+    group.publish("first", key: "a", at: first)
+    let elsewhere = group.publish("other", topic: "u", ifStored: "a", at: first)
+    group.publish("second", key: "b", ifStored: "a", at: first)
+    group.run(milliseconds: 300)
+    #expect([early, elsewhere].allSatisfy { group.outcome(of: $0, at: first) == .refused(.predecessorMissing) })
+    group.stop(first, powerOff: false)
+    let second = try group.elect()
+    group.publish("third", key: "c", ifStored: "b", at: second)
+    group.run(milliseconds: 300)
+    #expect(try group.contents(of: second).map(\.payload) == ["first", "second", "third"])
+  }
+
   private func returned(by member: ReplicaGroupHarness.Member) -> [ReturnedBatch] {
     member.replies.compactMap { if case .returned(_, let batch) = $0.reply { batch } else { nil } }
   }

@@ -191,6 +191,7 @@ struct MessageSource {
         PublishEntry(
           ticket: ticket(), length: draft.count, expectedHead: head, wantsAnswer: index % 3 != 0,
           continuesRequest: index > 1))
+      if index == 1 { batch.entries[index].predecessor = batch.addPredecessor(Bytes("an earlier key")) }
     }
     return batch
   }
@@ -296,7 +297,7 @@ struct MessageSource {
       .notLeader(node()),
       .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .noSuchConsumer, .consumerDiffers, .sessionLost,
       .quotaExceeded, .retryTooLate,
-      .tooManyReads, .split, .notDelivered,
+      .tooManyReads, .split, .notDelivered, .predecessorMissing,
       .incomplete, StreamRefusal.newerEpoch(random.next()).error,
     ]
   }

@@ -78,7 +78,8 @@ struct NodeMessageTests {
 
   private static func meaning(_ operation: ShardRequest.Operation) -> String {
     switch operation {
-    case .publish(let batch): "\(batch.entries) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
+    case .publish(let batch):
+      "\(batch.entries) \(batch.predecessorKeys.map(\.array)) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
     case .awaitsEndOfEpoch: "awaitsEnd"
     case .withdrawal: "withdrawal"
     case .unstored(let records): "\(records.array)"

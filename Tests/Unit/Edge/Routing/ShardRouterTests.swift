@@ -141,7 +141,9 @@ import Testing
     fixture.publish(1)
     for _ in 0..<170 {
       fixture.advance(.milliseconds(50))
-      for send in fixture.removeSends() { fixture.receive(Self.a, try #require(send.request.undelivered(to: send.shard))) }
+      for send in fixture.removeSends() {
+        fixture.receive(Self.a, try #require(send.request.undelivered(to: send.shard)))
+      }
     }
     #expect(fixture.outcomes(of: 1) == [.refused(.overloaded)])
   }
@@ -156,7 +158,8 @@ import Testing
     #expect(fixture.endings == 1)
   }
 
-  @Test("A router leaves a broker that has not answered for 3 s, also if it only has subscribers", arguments: [true, false])
+  @Test(
+    "A router leaves a broker that has not answered for 3 s, also if it only has subscribers", arguments: [true, false])
   func silentBroker(publishes: Bool) {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     let change = ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [])))

@@ -123,6 +123,9 @@ extension NewMessage {
     if key.byteCount > RequestLimits.keyLength {
       throw Problem(.badRequest, "A key can have at most \(RequestLimits.keyLength) bytes.")
     }
+    if let predecessorKey, !(1...RequestLimits.keyLength).contains(predecessorKey.count) {
+      throw Problem(.badRequest, "'ifStored' must be an idempotency key, of 1 to \(RequestLimits.keyLength) bytes.")
+    }
     if properties.byteCount + draft.addedLength > Int(UInt16.max) {
       throw Problem(.badRequest, MessageProperties.tooLarge.detail)
     }

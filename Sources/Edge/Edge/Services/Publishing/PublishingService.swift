@@ -111,15 +111,18 @@ final class PublishingService {
     let shard = message.topic.withUnsafeBytes { shardMap.shard(of: $0) }
     let hasOwner = !charged.isImplicit
     let isOwned = hasOwner || !message.key.isEmpty
-    if isOwned {
+    var predecessorKey: Bytes?
+    if isOwned || message.predecessorKey != nil {
       let owner = hasOwner ? message.owner ?? owner() : .implicit
       let account = charged == .anonymous && owner.tier == .user ? charged : owner
-      if message.key.isEmpty {
+      if let key = message.predecessorKey {
+        storeKey(key.bytes, of: owner, chargedTo: account)
+        predecessorKey = Bytes(ownedKey)
+      }
+      if !message.key.isEmpty {
+        storeKey(message.key, of: owner, chargedTo: account)
+      } else if hasOwner {
         edgeKey.withNext { account.qualify($0, into: &ownedKey) }
-      } else if account == owner {
-        message.key.withUnsafeBytes { owner.qualify($0, into: &ownedKey) }
-      } else {
-        owner.qualify(Bytes(copying: message.key)).withUnsafeBytes { account.qualify($0, into: &ownedKey) }
       }
     }
     let length = message.lengthWithoutKey + (isOwned ? ownedKey.count : EdgeKey.length)
@@ -137,7 +140,17 @@ final class PublishingService {
       }
     }
     entry.length = batch.records.count - before
+    if let predecessorKey { entry.predecessor = batch.addPredecessor(predecessorKey) }
     batch.entries.append(entry)
+  }
+
+  /// Sets `ownedKey` to the form in which a shard stores a publisher's idempotency key.
+  @inline(__always) private func storeKey(_ key: RawSpan, of owner: Owner, chargedTo account: Owner) {
+    if account == owner {
+      key.withUnsafeBytes { owner.qualify($0, into: &ownedKey) }
+    } else {
+      owner.qualify(Bytes(copying: key)).withUnsafeBytes { account.qualify($0, into: &ownedKey) }
+    }
   }
 
   /// Adds a record that is already encoded.
