@@ -1,0 +1,123 @@
+"""Rooms with grants: a refused room holds up no other, and a member stays without reconnecting."""
+
+import contextlib
+import json
+import secrets
+import time
+
+import pytest
+
+from harness.access import create_grant, create_token
+from harness.barrier import settle
+from harness.cluster import Cluster
+from harness.sse import SSEStream
+from harness.websocket import WebSocket
+
+SECRET = secrets.token_hex(32).encode()
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("rooms")
+    (folder / "rules").write_text("anyone status\nusers subscribe hall\nuser server admin, publish #\n")
+    (folder / "secret").write_bytes(SECRET)
+    options = ("--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret"))
+    with Cluster(brokers=1, edges=2, options=options) as cluster:
+        for node in cluster.edges:
+            settle(node, shows=lambda node=node: alive(node, "1-1-1-none", "ann") == 404)
+        yield cluster.edges
+
+
+def bearer(user, lifetime=600):
+    return {"Authorization": f"Bearer {create_token(SECRET, user, lifetime)}"}
+
+
+def open_stream(node, headers=None, **body):
+    return SSEStream(node.port, "/v1/events", headers or bearer("ann"), method="POST", body=json.dumps(body))
+
+
+def notice(stream):
+    name, data = stream.kind_and_data()
+    return name.removeprefix("tidings."), json.loads(data)
+
+
+def alive(node, stream, user, **more):
+    return node.request("POST", "/v1/alive", json.dumps({"stream": stream, **more}), bearer(user))[0]
+
+
+def statuses(refused):
+    return {each["topic"]: each["status"] for each in refused}
+
+
+MIXED = {
+    "topics": ["hall", "rooms/1", "rooms/2", "rooms/3", "a/#/b"],
+    "grants": [create_grant(SECRET, "bob", "rooms/2", 86400), create_grant(SECRET, "ann", "rooms/1", 86400)],
+    "skipRefused": True,
+}
+REFUSED = {"a/#/b": 400, "rooms/2": 403, "rooms/3": 403}
+
+
+def test_a_stream_continues_without_its_refused_filters(nodes):
+    with open_stream(nodes[0], **MIXED, presence=["rooms/4"], notify=["live"]) as stream:
+        *refused, last = (notice(stream) for _ in range(5))
+        assert (statuses(each for _, each in refused), last[0]) == (REFUSED | {"rooms/4": 403}, "live")
+        for topic in ("rooms/2", "rooms/1"):
+            nodes[0].publish(topic, topic, bearer("server"))
+        assert stream.kind_and_data() == ("message", "rooms/1")
+
+
+def test_polls_and_websockets_do_too(nodes):
+    status, _, body = nodes[0].request("POST", "/v1/events", json.dumps(MIXED), bearer("ann"))
+    assert (status, statuses(json.loads(body)["refused"])) == (200, REFUSED)
+    with contextlib.closing(WebSocket(nodes[0].port, headers=bearer("ann"))) as socket:
+        socket.send({"op": "subscribe", "id": 1} | MIXED)
+        assert statuses(socket.message("refused") for _ in REFUSED) == REFUSED
+        socket.message("subscribed")
+        socket.send({"op": "subscribe", "id": 2} | MIXED | {"topics": list(REFUSED)})
+        assert statuses(socket.message("error")["refused"]) == REFUSED
+
+
+def test_the_request_fails_if_nothing_is_left(nodes):
+    body = json.dumps(MIXED | {"topics": ["rooms/2", "rooms/3"]})
+    status, _, text = nodes[0].request("POST", "/v1/events", body, bearer("ann"))
+    assert (status, statuses(json.loads(text)["refused"])) == (403, {"rooms/2": 403, "rooms/3": 403})
+
+
+def test_the_start_of_a_refused_room_is_not_applied_to_the_others(nodes):
+    nodes[0].publish("hall", "old", bearer("server"))
+    for room in REFUSED:
+        body = json.dumps(MIXED | {"topics": ["hall", room], "added": [room], "last": 5})
+        assert json.loads(nodes[0].request("POST", "/v1/events", body, bearer("ann"))[2])["events"] == []
+
+
+def test_a_grant_that_was_not_examined_is_not_finally_refused(nodes):
+    body = {"topics": ["hall", "rooms/1"], "grants": ["bad"] * 16 + MIXED["grants"], "skipRefused": True}
+    page = json.loads(nodes[0].request("POST", "/v1/events", json.dumps(body), bearer("ann"))[2])
+    assert statuses(page["refused"]) == {"rooms/1": 503}
+
+
+def test_a_stream_for_presence_alone_outlives_one_of_its_grants(nodes):
+    body = {"presence": ["hall", "rooms/6"], "grants": [create_grant(SECRET, "cat", "rooms/6")]}
+    with open_stream(nodes[0], bearer("cat"), **body) as stream:
+        assert {notice(stream)[1]["topic"] for _ in range(2)} == {"hall", "rooms/6"}
+        revocation = json.dumps({"user": "cat", "topic": "rooms/6"})
+        assert nodes[0].request("POST", "/v1/revocations", revocation, bearer("server"))[0] < 300
+        assert notice(stream) == ("revoked", {"topics": ["rooms/6"]})
+        with open_stream(nodes[1], enter=["hall"]):
+            assert [member["id"] for member in notice(stream)[1]["joined"]] == ["ann"]
+
+
+def test_a_stream_gets_its_new_token_and_grants_through_another_node(nodes):
+    lifetime = 6
+    end = time.time() + lifetime
+    old = {"topics": ["hall", "rooms/5"], "grants": [create_grant(SECRET, "ann", "rooms/5", lifetime)]}
+    with open_stream(nodes[0], bearer("ann", lifetime), **old) as stream:
+        name, expiry = notice(stream)
+        assert name == "auth-expires"
+        guessed = "1" + expiry["stream"][expiry["stream"].index("-") :]
+        assert [alive(nodes[1], expiry["stream"], "bob"), alive(nodes[1], guessed, "ann")] == [404, 404]
+        assert alive(nodes[1], expiry["stream"], "ann", grants=["bad", create_grant(SECRET, "ann", "rooms/5")]) == 403
+        assert alive(nodes[1], expiry["stream"], "ann") == 204
+        time.sleep(max(0, end + 1.5 - time.time()))
+        nodes[1].publish("rooms/5", "still here", bearer("server"))
+        assert stream.kind_and_data() == ("message", "still here")
