@@ -14,8 +14,9 @@ public protocol ClusterQuestion: Coded {
 public enum QuestionLimits {
   /// A node that has not answered completely after this time is missing.
   public static let timeout = TimeSpan.seconds(3)
-  /// The questions of one event loop that wait for answers. Further ones are refused.
-  public static let pending = 64
+  /// The questions of one event loop that wait for answers. Further ones are refused. Each sign of life of a presence
+  /// member is a question, so this covers 25,000 members on a node that takes a second to answer.
+  public static let pending = 1024
   public static let questionBytes = 64 << 10
   /// The size limit for one event loop's answer. A larger answer is dropped, and its node is reported as missing.
   public static let answerBytes = 4 << 20

@@ -3,10 +3,10 @@ internal import EdgeKit
 
 /// The connections of one event loop that share a presence row: either they are the same member of a topic, or they
 /// watch the same topic.
-final class PresenceGroup {
+final class SharedRow {
   /// The row as it was last reported by `PresenceRegistry.report`.
   fileprivate(set) var holding: Holding
-  /// The copy of the topic's members. Only a group of watchers has one.
+  /// The copy of the topic's members. Only a row of watchers has one.
   let mirror: PresenceMirror?
   /// In no particular order. `seats[seat.index] === seat` holds for each seat.
   fileprivate(set) var seats: [Seat] = []
@@ -14,9 +14,9 @@ final class PresenceGroup {
   fileprivate(set) var rejection: Rejection.Reason?
   /// Until this time, one connection that has ended still counts, so that its client can reconnect unnoticed.
   fileprivate var lingersUntil: RunningInstant?
-  /// Whether the group has an entry in `PresenceRegistry.deadlines`. That entry can be earlier than `lingersUntil`.
+  /// Whether the row has an entry in `PresenceRegistry.deadlines`. That entry can be earlier than `lingersUntil`.
   fileprivate var hasDeadline = false
-  /// How many seats the current round of visits has not reached. Non-nil exactly while the group is in
+  /// How many seats the current round of visits has not reached. Non-nil exactly while the row is in
   /// `PresenceRegistry.rounds`.
   fileprivate var unvisited: Int?
   /// Whether an update arrived during the current round. The seats that were already visited then need another round.
@@ -28,11 +28,11 @@ final class PresenceGroup {
   }
 }
 
-/// One connection in a `PresenceGroup`.
+/// One connection in a `SharedRow`.
 final class Seat {
-  let group: PresenceGroup
+  let row: SharedRow
   let client: SlotKey
-  /// The seat's index in `group.seats`. Searching for it would take quadratic time when many clients leave.
+  /// The seat's index in `row.seats`. Searching for it would take quadratic time when many clients leave.
   fileprivate var index: Int
   /// Tells the client whether the leader has accepted or rejected the row.
   var answer: PresenceService.Answer?
@@ -41,13 +41,13 @@ final class Seat {
   /// The version of the mirror that a watcher has been told.
   var version = 0
 
-  fileprivate init(in group: PresenceGroup, _ client: SlotKey) {
-    self.group = group
+  fileprivate init(in row: SharedRow, _ client: SlotKey) {
+    self.row = row
     self.client = client
-    index = group.seats.count
+    index = row.seats.count
   }
 
-  var topic: Topic { group.holding.topic }
+  var topic: Topic { row.holding.topic }
 }
 
 /// The members and watchers of one event loop. It reports them to the leaders, and visits the connections that have
@@ -55,22 +55,22 @@ final class Seat {
 final class PresenceRegistry {
   private struct Deadline: Comparable {
     let time: RunningInstant
-    let group: PresenceGroup
+    let row: SharedRow
 
     static func == (a: Deadline, b: Deadline) -> Bool { a.time == b.time }
     static func < (a: Deadline, b: Deadline) -> Bool { a.time < b.time }
   }
 
   let reporter: HoldingReporter
-  /// The groups that have a connection, open or lingering, and were not rejected.
+  /// The rows that have a connection, open or lingering, and were not rejected.
   ///
-  /// A removed group can still be in `deadlines` or `rounds` while a new group has its key. The old group cannot
-  /// overwrite the new row, because `report` ignores a group that is rejected or unchanged.
-  private(set) var groups = ByteKeyTable<PresenceGroup>()
-  /// When lingering connections expire. Each group has at most one entry, however often its clients come and go.
+  /// A removed row can still be in `deadlines` or `rounds` while a new row has its key. The old row cannot
+  /// overwrite the new one, because `report` ignores a row that is rejected or unchanged.
+  private(set) var rows = ByteKeyTable<SharedRow>()
+  /// When lingering connections expire. Each row has at most one entry, however often its clients come and go.
   private var deadlines = PriorityQueue<Deadline>()
-  /// The groups with updates. They take turns, so that a large room does not delay a small one.
-  private var rounds = Queue<PresenceGroup>()
+  /// The rows with updates. They take turns, so that a large room does not delay a small one.
+  private var rounds = Queue<SharedRow>()
 
   init(_ reporter: HoldingReporter) { self.reporter = reporter }
 
@@ -78,85 +78,85 @@ final class PresenceRegistry {
 
   // MARK: Seats
 
-  /// Adds a connection to its group. It takes the place of a lingering connection, if there is one.
+  /// Adds a connection to its row. It takes the place of a lingering connection, if there is one.
   func join(_ holding: Holding, _ client: SlotKey) -> Seat {
-    let group = groups[holding] ?? PresenceGroup(holding)
-    groups[holding] = group
-    let seat = Seat(in: group, client)
-    group.seats.append(seat)
-    group.lingersUntil = nil
-    report(group, data: holding.value)
+    let row = rows[holding] ?? SharedRow(holding)
+    rows[holding] = row
+    let seat = Seat(in: row, client)
+    row.seats.append(seat)
+    row.lingersUntil = nil
+    report(row, data: holding.value)
     return seat
   }
 
   /// Removes a connection. With `until`, the connection still counts as present until that time.
   func leave(_ seat: Seat, until: RunningInstant?) {
-    let group = seat.group
-    group.seats.swapAt(seat.index, group.seats.count - 1)
-    group.seats[seat.index].index = seat.index
-    group.seats.removeLast()
+    let row = seat.row
+    row.seats.swapAt(seat.index, row.seats.count - 1)
+    row.seats[seat.index].index = seat.index
+    row.seats.removeLast()
     if let until {
-      group.lingersUntil = until
-      if !exchange(&group.hasDeadline, with: true) { deadlines.add(Deadline(time: until, group: group)) }
+      row.lingersUntil = until
+      if !exchange(&row.hasDeadline, with: true) { deadlines.add(Deadline(time: until, row: row)) }
     }
-    report(group)
+    report(row)
   }
 
   /// Reports only what has changed, because each report of a watch makes the leader send all members.
-  func report(_ group: PresenceGroup, data: Bytes? = nil) {
-    let connections = group.seats.count + (group.lingersUntil == nil ? 0 : 1)
-    var holding = group.holding.counting(group.mirror == nil ? connections : min(connections, 1))
+  func report(_ row: SharedRow, data: Bytes? = nil) {
+    let connections = row.seats.count + (row.lingersUntil == nil ? 0 : 1)
+    var holding = row.holding.counting(row.mirror == nil ? connections : min(connections, 1))
     holding.value = data ?? holding.value
-    guard group.rejection == nil, holding.count != group.holding.count || holding.value != group.holding.value else {
+    guard row.rejection == nil, holding.count != row.holding.count || holding.value != row.holding.value else {
       return
     }
-    group.holding = holding
+    row.holding = holding
     reporter.set(holding)
-    if connections == 0 { groups[holding] = nil }
+    if connections == 0 { rows[holding] = nil }
   }
 
-  /// Marks the group as rejected by the leader. Its connections leave when they are next visited.
-  func reject(_ group: PresenceGroup, for reason: Rejection.Reason) {
-    group.rejection = reason
-    groups[group.holding] = nil
-    reporter.set(group.holding.counting(0))
+  /// Marks the row as rejected by the leader. Its connections leave when they are next visited.
+  func reject(_ row: SharedRow, for reason: Rejection.Reason) {
+    row.rejection = reason
+    rows[row.holding] = nil
+    reporter.set(row.holding.counting(0))
   }
 
   /// Ends the next lingering connection that is due. Returns false if there is none.
   func endLingering(at now: RunningInstant) -> Bool {
     guard let time = deadlines.first?.time, time <= now else { return false }
     let first = deadlines.removeFirst()
-    if let until = first.group.lingersUntil, until > now {
-      deadlines.add(Deadline(time: until, group: first.group))
+    if let until = first.row.lingersUntil, until > now {
+      deadlines.add(Deadline(time: until, row: first.row))
     } else {
-      first.group.hasDeadline = false
-      first.group.lingersUntil = nil
-      report(first.group)
+      first.row.hasDeadline = false
+      first.row.lingersUntil = nil
+      report(first.row)
     }
     return true
   }
 
   // MARK: Visits
 
-  func scheduleVisits(of group: PresenceGroup) {
-    guard group.unvisited == nil else { return group.needsRound = true }
-    group.unvisited = group.seats.count
-    rounds.append(group)
+  func scheduleVisits(of row: SharedRow) {
+    guard row.unvisited == nil else { return row.needsRound = true }
+    row.unvisited = row.seats.count
+    rounds.append(row)
   }
 
   /// Visits one seat, and returns whether more remain. Seats are visited backwards, because removing one moves the last
   /// seat into its place. A seat can thus be visited twice, but none is missed.
   func visitNext(_ visit: (Seat) -> Void) -> Bool {
     guard !rounds.isEmpty else { return false }
-    let group = rounds.removeFirst()
-    let remaining = min(group.unvisited ?? 0, group.seats.count)
+    let row = rounds.removeFirst()
+    let remaining = min(row.unvisited ?? 0, row.seats.count)
     if remaining > 0 {
-      group.unvisited = remaining - 1
-      rounds.append(group)
-      visit(group.seats[remaining - 1])
+      row.unvisited = remaining - 1
+      rounds.append(row)
+      visit(row.seats[remaining - 1])
     } else {
-      group.unvisited = nil
-      if exchange(&group.needsRound, with: false) { scheduleVisits(of: group) } else { group.mirror?.forgetNotices() }
+      row.unvisited = nil
+      if exchange(&row.needsRound, with: false) { scheduleVisits(of: row) } else { row.mirror?.forgetNotices() }
     }
     return !rounds.isEmpty
   }

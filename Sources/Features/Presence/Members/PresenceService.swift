@@ -23,7 +23,7 @@ public final class PresenceService: TopicHolder {
     private var memory: Reservation?
 
     func reserveMemory(for client: Client) {
-      client.reserve((memberships + watches).reduce(0) { $0 + $1.group.holding.memory }, in: &memory)
+      client.reserve((memberships + watches).reduce(0) { $0 + $1.row.holding.memory }, in: &memory)
     }
   }
 
@@ -58,7 +58,7 @@ public final class PresenceService: TopicHolder {
   public func forbiddenTopics(of client: Client) -> [Topic] {
     guard let presence = clients[client.key] else { return [] }
     let entered = presence.memberships.filter {
-      !client.allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.group.holding.key, client)
+      !client.allows(.subscribe, $0.topic.bytes) || !mayEnter($0.topic, as: $0.row.holding.key, client)
     }
     return entered.map(\.topic) + presence.watches.map(\.topic).filter { !client.allows(.subscribe, $0.bytes) }
   }
@@ -141,13 +141,13 @@ public final class PresenceService: TopicHolder {
       member.announces = .presence
       member.announcer = announcer
       // Data that grows before the member is announced reaches the log too.
-      let isPaid = registry.groups[member].map { $0.rejection == nil && $0.holding.value.count >= data.count } ?? false
+      let isPaid = registry.rows[member].map { $0.rejection == nil && $0.holding.value.count >= data.count } ?? false
       if !isPaid { client.chargeForAnnouncements(of: member) }
     }
     if let index = presence.memberships.firstIndex(where: { $0.topic == topic }) {
       let seat = presence.memberships[index]
-      if seat.group.holding.key == id, seat.group.rejection == nil {
-        registry.report(seat.group, data: data)
+      if seat.row.holding.key == id, seat.row.rejection == nil {
+        registry.report(seat.row, data: data)
         return seat
       }
       registry.leave(presence.memberships.remove(at: index), until: nil)
@@ -177,7 +177,7 @@ public final class PresenceService: TopicHolder {
 
   private func vacate(_ seat: Seat, keepingMemberUntil until: RunningInstant?) {
     // A client that watches a topic again and again would otherwise make the leader send all its members each time.
-    registry.leave(seat, until: seat.group.mirror == nil ? until : edge.runningTime + Self.timerInterval)
+    registry.leave(seat, until: seat.row.mirror == nil ? until : edge.runningTime + Self.timerInterval)
     scheduleTimer()
   }
 
@@ -231,35 +231,35 @@ public final class PresenceService: TopicHolder {
   // MARK: News from the leaders
 
   func receive(_ change: PresenceChange) {
-    guard let group = registry.groups[Holding(kind: .watch, topic: change.topic)], group.mirror?.apply(change) != nil
+    guard let row = registry.rows[Holding(kind: .watch, topic: change.topic)], row.mirror?.apply(change) != nil
     else { return }
-    scheduleVisits(of: group)
+    scheduleVisits(of: row)
   }
 
-  func reported(_ row: Holding, rejectedFor reason: Rejection.Reason?) {
-    guard let group = registry.groups[row] else { return }
-    if let reason { registry.reject(group, for: reason) }
-    if reason != nil || group.mirror == nil { scheduleVisits(of: group) }
+  func reported(_ holding: Holding, rejectedFor reason: Rejection.Reason?) {
+    guard let row = registry.rows[holding] else { return }
+    if let reason { registry.reject(row, for: reason) }
+    if reason != nil || row.mirror == nil { scheduleVisits(of: row) }
   }
 
   /// One push can concern thousands of clients, and one tick of a leader can bring a push for each of its topics.
-  private func scheduleVisits(of group: PresenceGroup) {
-    registry.scheduleVisits(of: group)
+  private func scheduleVisits(of row: SharedRow) {
+    registry.scheduleVisits(of: row)
     edge.jobs.start(for: registry) { [self] in registry.visitNext(visit) }
   }
 
   /// Tells a client what it does not know yet about one of its seats.
   private func visit(_ seat: Seat) {
     guard let client = edge.client(seat.client), let presence = clients[seat.client] else { return }
-    if let reason = seat.group.rejection {
+    if let reason = seat.row.rejection {
       refuse(seat, for: reason, client)
-    } else if let mirror = seat.group.mirror {
+    } else if let mirror = seat.row.mirror {
       while seat.version < mirror.version, keepsUp(client, presence) {
         let (notice, version) = mirror.notice(after: seat.version)
         seat.version = version
         client.session.handle(.notice(notice), client)
       }
-    } else if !seat.isConfirmed, registry.reporter.isConfirmed(seat.group.holding) {
+    } else if !seat.isConfirmed, registry.reporter.isConfirmed(seat.row.holding) {
       seat.isConfirmed = true
       seat.answer?(.success(()))
     }
@@ -275,7 +275,7 @@ public final class PresenceService: TopicHolder {
   }
 
   private func refuse(_ seat: Seat, for reason: Rejection.Reason, _ client: Client) {
-    let isWatch = seat.group.mirror != nil
+    let isWatch = seat.row.mirror != nil
     _ = isWatch ? unwatch(seat.topic, client) : leave(seat.topic, client)
     let detail =
       switch reason {

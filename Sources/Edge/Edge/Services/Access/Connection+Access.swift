@@ -64,6 +64,11 @@ extension Connection {
 
   /// `Subscriptions.continueWithAllowedTopics` for the only subscription of a client.
   func continueWithAllowedTopics() -> Bool {
+    // A stream that is only for presence has no subscription.
+    if readingState == .nothing, waitingPoll == nil, connectedAt != nil {
+      reportRevoked([])
+      return true
+    }
     edge.reading.readIndividually(self)
     guard let old = reader, case .subscribe(let format) = old.goal else { return false }
     let lost = old.filters.filter { !allows(.subscribe, $0.bytes) }

@@ -20,7 +20,7 @@ struct PresenceRegistryTests {
   /// The count that the edge reports at this time.
   private func reported(_ holding: Holding, after seconds: Int) -> Int {
     while registry.endLingering(at: .zero + .seconds(seconds)) {}
-    return registry.groups[holding]?.holding.count ?? 0
+    return registry.rows[holding]?.holding.count ?? 0
   }
 
   @Test("A member with several connections stays when one leaves")
@@ -28,7 +28,7 @@ struct PresenceRegistryTests {
     let seats = (1...3).map { join(member, $0) }
     registry.leave(seats[1], until: nil)
     #expect(reported(member, after: 1) == 2)
-    #expect(registry.groups[member]?.seats.map(\.client.index) == [1, 3])
+    #expect(registry.rows[member]?.seats.map(\.client.index) == [1, 3])
   }
 
   @Test(
@@ -46,8 +46,8 @@ struct PresenceRegistryTests {
     registry.leave(join(watch, 1), until: harness.edge.runningTime + .seconds(1))
     for _ in 0..<4 { harness.loop.pause(for: .seconds(20)) }
     while registry.endLingering(at: harness.edge.runningTime) {}
-    #expect(registry.groups[member] != nil)
-    #expect(registry.groups[watch] == nil)
+    #expect(registry.rows[member] != nil)
+    #expect(registry.rows[watch] == nil)
   }
 
   @Test("A round visits one watcher in each step, and misses none while others leave in any order")
@@ -55,7 +55,7 @@ struct PresenceRegistryTests {
     var random = SeededGenerator(seed: 1)
     var remaining = (0..<200).map { join(watch, $0) }.shuffled(using: &random)
     var visited: Set<SlotKey> = []
-    registry.scheduleVisits(of: remaining[0].group)
+    registry.scheduleVisits(of: remaining[0].row)
     while registry.visitNext({ visited.insert($0.client) }) {
       if remaining.count > 100 { registry.leave(remaining.removeLast(), until: nil) }
       #expect(Set(registry.watchers.map(\.client)) == Set(remaining.map(\.client)))
