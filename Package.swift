@@ -72,7 +72,7 @@ let modules: [Module] = [
   Module(path: "Sources/Features/Failures", kind: .plugin, imports: ["Core", "Access", "ShardAPI", "EdgeKit"]),
   Module(
     path: "Sources/Features/ConsumerGroups", kind: .plugin,
-    imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures"]),
+    imports: ["Core", "Clocks", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures"]),
   Module(
     path: "Sources/Protocols/MQTTSessions", kind: .plugin,
     imports: ["Core", "ShardAPI", "FeatureKit", "MQTT", "ConsumerGroups"]),

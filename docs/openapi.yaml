@@ -368,6 +368,7 @@ paths:
         - {name: group, in: query, description: "Share the messages of one filter with the other workers of this group. `limit` and `wait` then default to 1.", schema: {$ref: "#/components/schemas/GroupName"}}
         - {name: worker, in: query, description: "With `group`: an ID for this stream, which `/v1/groups/{name}/leave` can end.", schema: {$ref: "#/components/schemas/WorkerID"}}
         - {name: ackWait, in: query, description: "With `group`: seconds after which an unacknowledged message is delivered again.", schema: {type: integer, minimum: 1, maximum: 43200}}
+        - {name: holding, in: query, description: "With `group`: a job that the worker still has, as POSITION:ATTEMPT:TOPIC. Repeat it for more.", schema: {$ref: "#/components/schemas/HeldJobs"}}
         - {name: attempts, in: query, description: "With `group`: after this many deliveries without an acknowledgement, a message goes to the dead-letter queue. 10 by default; never with 0.", schema: {type: integer, minimum: 0, maximum: 1000}}
         - {name: wait, in: query, description: "Long-poll: seconds to wait for the first event. Higher values than 60 count as 60.", schema: {type: integer, minimum: 0, default: 0}}
         - {name: round, in: query, description: "Lets a cache answer a long-poll. Send 0 with a new cursor, and count up while it stays the same.", schema: {type: integer, minimum: 0}}
@@ -1800,21 +1801,42 @@ paths:
     post:
       operationId: extendForGroup
       tags: [consumers]
-      summary: Keep a message longer
+      summary: Keep one or more messages longer
       requestBody:
         required: true
         content:
           application/json:
             schema:
               type: object
-              required: [position, attempt, ackWait]
+              required: [ackWait]
+              oneOf: [{required: [position, attempt]}, {required: [jobs]}]
               additionalProperties: false
               properties:
                 position: {$ref: "#/components/schemas/Position"}
                 attempt: {$ref: "#/components/schemas/Attempt"}
+                jobs:
+                  type: array
+                  minItems: 1
+                  maxItems: 1024
+                  items:
+                    type: object
+                    required: [position, attempt]
+                    properties:
+                      position: {$ref: "#/components/schemas/Position"}
+                      attempt: {$ref: "#/components/schemas/Attempt"}
                 ackWait: {type: integer, minimum: 1, maximum: 43200, description: Seconds from now.}
             example: {position: "0.1", attempt: 1, ackWait: 30}
       responses:
+        "200":
+          description: For `jobs`. All are extended, except for those in `lost`.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [lost]
+                additionalProperties: false
+                properties:
+                  lost: {$ref: "#/components/schemas/LostJobs"}
         "204": {description: Done.}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -3123,6 +3145,7 @@ components:
         ackWait: {type: integer, minimum: 1, maximum: 43200}
         attempts: {type: integer, minimum: 0, maximum: 1000}
         worker: {$ref: "#/components/schemas/WorkerID"}
+        holding: {$ref: "#/components/schemas/HeldJobs"}
         wait: {type: integer, minimum: 0}
         round: {type: integer, minimum: 0}
         limit: {type: integer, minimum: 1}
@@ -3205,6 +3228,18 @@ components:
         published: {type: integer, minimum: 0}
         failed: {type: integer, minimum: 0}
     Attempt: {type: integer, minimum: 1, maximum: 1001, description: The number of a delivery to a worker of a consumer group.}
+    HeldJobs: {type: array, maxItems: 256, items: {type: string, pattern: '^\d+\.\d+:\d+:.+$'}}
+    LostJobs:
+      type: array
+      description: The jobs that a worker has named, and that are not its own.
+      items:
+        type: object
+        required: [position, attempt, reason]
+        additionalProperties: false
+        properties:
+          position: {$ref: "#/components/schemas/Position"}
+          attempt: {$ref: "#/components/schemas/Attempt"}
+          reason: {enum: [not-in-progress, attempt-over]}
     WorkerID: {type: string, pattern: '^[A-Za-z0-9._:-]{1,128}$'}
     Event:
       type: object
@@ -3288,6 +3323,7 @@ components:
           additionalProperties: {type: string}
           description: "After a split, for libraries that combine cursors: the position at which a shard began, by its number."
         gaps: {type: array, items: {$ref: "#/components/schemas/Gap"}}
+        lost: {$ref: "#/components/schemas/LostJobs"}
         closed: {const: true, description: "All topics are closed, and this is the end."}
     Consumer:
       type: object

@@ -216,6 +216,14 @@ groups:
           summary: "A message has waited {{ $value | humanizeDuration }} for a group: find it at /v1/groups?sort=lag, and add workers or delete it"
           description: If the group has members and few messages wait, its workers may fail on one message again and again.
 
+      - alert: TidingsGroupAtLimit
+        expr: max by (job, group) (tidings_group_at_limit) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumer group {{ $labels.group }} begins no new jobs: find in its workers' logs why jobs fail, and repair that"
+          description: Too many of its jobs are running or waiting for a retry. New jobs wait in the log until these succeed, or go to the dead-letter queue.
+
       - alert: TidingsWebhookFails
         expr: max by (job) (tidings_webhooks_failing) > 0
         for: 5m

@@ -116,7 +116,16 @@ public struct PluginReport: Sendable {
     public let value: Int
   }
 
+  /// A gauge that is 1 for each of the `subjects`, which are the values of its label.
+  public struct List: Sendable {
+    public let name: String
+    public let help: String
+    public let label: String
+    public let subjects: [String]
+  }
+
   public private(set) var counters: [Counter] = []
+  public private(set) var lists: [List] = []
   /// How long a notice about a past event should stay in the status.
   public static var noticeTime: TimeSpan { .seconds(600) }
 
@@ -136,5 +145,11 @@ public struct PluginReport: Sendable {
   public mutating func count(_ name: String, _ help: String, _ value: Int, label: (name: String, value: String)? = nil)
   {
     counters.append(Counter(name: name, help: help, label: label, value: value))
+  }
+
+  /// Adds a metric that names things, so that an alert can name them too. As with `count`, every event loop must add the
+  /// same metrics, but each can have other subjects. Keep the subjects few.
+  public mutating func list(_ name: String, _ help: String, label: String, _ subjects: [String]) {
+    lists.append(List(name: name, help: help, label: label, subjects: subjects))
   }
 }

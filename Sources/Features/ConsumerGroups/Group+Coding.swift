@@ -50,7 +50,7 @@ public struct GroupRequest: FeatureValue {
 
   public var effect: FeatureEffect {
     switch operation {
-    case .release, .countFailure, .changeLease, .dismiss: .reads
+    case .release, .countFailure, .changeLeases, .dismiss, .delivered, .fetch: .reads
     case .join, .claim, .extendExpiry, .reset, .reopen, .create: .writes
     case .leave, .acknowledge, .finish, .delete: .releases
     }
@@ -64,31 +64,66 @@ public struct GroupAnswer: FeatureValue {
   public static let feature = FeatureTag.sharedSubscriptions
   public static let blanks = [Self()]
 
-  public func coded(by c: Coder) -> Self { self }
+  /// For `join` and `changeLeases`.
+  public var lost: [LostJob] = []
+  /// For `fetch`. It is empty if the message has expired, or was deleted.
+  public var record = Bytes()
+
+  public func coded(by c: Coder) -> Self {
+    Self(lost: c.list(lost, atMost: GroupLimits.credit), record: c.bytes(record, atMost: RecordView.maximumLength))
+  }
 }
 
 extension GroupPush: FeatureValue {
   public static let feature = FeatureTag.sharedSubscriptions
   public static let blanks: [Self] = [
-    .assigned(.blank, gap: nil), .finished(.blank, []), .ended(.blank),
-    .leaseChanged(.blank, .zero, attempt: 0, .blank),
-    .dismissed(.blank, worker: ""),
+    .assigned(.blank, gap: nil), .finished(.blank, []), .ended(.blank), .leasesChanged(.blank, [], .blank),
+    .dismissed(.blank, worker: ""), .limitReached(.blank, jobs: 0),
   ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .assigned(let group, let gap, let failures, let retried):
-      c.kind(
-        0,
-        .assigned(
-          c.value(group), gap: c.optional(gap), failures: c.failures(failures),
-          retried: c.added(1, retried.isEmpty ? nil : retried, blank: [], c.offsets) ?? []))
+    case .assigned(let group, let gap, let repeats):
+      c.kind(0, .assigned(c.value(group), gap: c.optional(gap), repeats: c.list(repeats, atMost: GroupLimits.credit)))
     case .finished(let group, let offsets): c.kind(1, .finished(c.value(group), c.offsets(offsets)))
     case .ended(let group): c.kind(2, .ended(c.value(group)))
-    case .leaseChanged(let group, let offset, let attempt, let change):
-      c.kind(3, .leaseChanged(c.value(group), c.value(offset), attempt: c.attempt(attempt), c.value(change)))
+    case .leasesChanged(let group, let jobs, let change):
+      c.kind(3, .leasesChanged(c.value(group), c.list(jobs, atMost: GroupLimits.credit), c.value(change)))
     case .dismissed(let group, let worker): c.kind(4, .dismissed(c.value(group), worker: c.workerID(worker)))
+    case .limitReached(let group, let jobs):
+      c.kind(5, .limitReached(c.value(group), jobs: c.number(jobs, atMost: GroupLimits.unfinished)))
     }
+  }
+}
+
+extension JobAttempt: Coded {
+  public static let blanks = [Self(Offset(1), 1)]
+
+  public func coded(by c: Coder) -> Self {
+    // The count of failures stops at `GroupLimits.attempts`, and an attempt follows them.
+    Self(c.value(offset), c.number(attempt, atMost: GroupLimits.attempts + 1))
+  }
+}
+
+extension LostJob: Coded {
+  public static let blanks = [Self(.blank, .notInProgress)]
+
+  public func coded(by c: Coder) -> Self {
+    Self(c.value(job), c.flag(reason == .attemptOver) ? .attemptOver : .notInProgress)
+  }
+}
+
+extension RepeatedJob: Coded {
+  public static let blanks = [Self(.blank, isSuspect: false)]
+
+  public func coded(by c: Coder) -> Self { Self(c.value(job), isSuspect: c.flag(isSuspect)) }
+}
+
+extension LeaseReport: Coded {
+  public static let blanks = [Self(.blank)]
+
+  public func coded(by c: Coder) -> Self {
+    Self(c.value(job), keptFor: c.optional(keptFor, blank: .zero, c.wait), isClaim: c.flag(isClaim))
   }
 }
 
@@ -118,7 +153,7 @@ extension GroupOperation: Coded {
     .join(.blank), .leave(isPermanent: false), .acknowledge([]), .release([]),
     .claim(session: 0, []),
     .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero), .countFailure([]), .reopen(.zero),
-    .create(after: .zero), .changeLease(.zero, attempt: 0, .blank), .dismiss(worker: ""),
+    .create(after: .zero), .changeLeases([], .blank), .dismiss(worker: ""), .delivered([]), .fetch(.zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -136,9 +171,11 @@ extension GroupOperation: Coded {
     case .countFailure(let offsets): c.kind(9, .countFailure(c.offsets(offsets)))
     case .reopen(let offset): c.kind(10, .reopen(c.value(offset)))
     case .create(let offset): c.kind(11, .create(after: c.value(offset)))
-    case .changeLease(let offset, let attempt, let change):
-      c.kind(12, .changeLease(c.value(offset), attempt: c.attempt(attempt), c.value(change)))
+    case .changeLeases(let jobs, let change):
+      c.kind(12, .changeLeases(c.list(jobs, atMost: GroupLimits.offsets), c.value(change)))
     case .dismiss(let worker): c.kind(13, .dismiss(worker: c.workerID(worker)))
+    case .delivered(let offsets): c.kind(14, .delivered(c.offsets(offsets)))
+    case .fetch(let offset): c.kind(15, .fetch(c.value(offset)))
     }
   }
 }
@@ -149,7 +186,8 @@ extension GroupMembership: Coded {
   public func coded(by c: Coder) -> Self {
     Self(
       members: c.number(members, atMost: GroupLimits.members),
-      credit: c.number(credit, atMost: GroupLimits.credit), holding: c.offsets(holding))
+      credit: c.number(credit, atMost: GroupLimits.credit), holding: c.offsets(holding),
+      leases: c.list(leases, atMost: GroupLimits.credit))
   }
 }
 
@@ -157,13 +195,15 @@ extension GroupCommand: Coded {
   public static let blanks: [Self] = [
     .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank),
     .extendExpiry(.blank, seconds: 0),
-    .reset(.blank, .zero), .reopen(.blank, .zero), .create(.blank, after: .zero),
+    .reset(.blank, .zero), .reopen(.blank, .zero), .create(.blank, after: .zero), .markDone(.blank, []),
+    .markUndone(.blank, .zero),
   ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .open(let group): c.kind(0, .open(c.value(group)))
-    case .acknowledge(let group, let ranges): c.kind(1, .acknowledge(c.value(group), c.ranges(ranges)))
+    case .acknowledge(let group, let ranges):
+      c.kind(1, .acknowledge(c.value(group), c.ranges(ranges, atMost: GroupLimits.rangesPerCommand)))
     case .claim(let group, let session, let offsets):
       c.kind(2, .claim(c.value(group), session: c.number(session), c.offsets(offsets)))
     case .close(let group): c.kind(3, .close(c.value(group)))
@@ -171,6 +211,9 @@ extension GroupCommand: Coded {
     case .reset(let group, let offset): c.kind(5, .reset(c.value(group), c.value(offset)))
     case .reopen(let group, let offset): c.kind(6, .reopen(c.value(group), c.value(offset)))
     case .create(let group, let offset): c.kind(7, .create(c.value(group), after: c.value(offset)))
+    case .markDone(let group, let ranges):
+      c.kind(8, .markDone(c.value(group), c.ranges(ranges, atMost: GroupLimits.rangesPerCommand)))
+    case .markUndone(let group, let offset): c.kind(9, .markUndone(c.value(group), c.value(offset)))
     }
   }
 }
@@ -180,7 +223,8 @@ extension GroupProgress: Coded {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      group: c.value(group), cursor: c.value(cursor), doneRanges: c.ranges(doneRanges), created: c.value(created),
+      group: c.value(group), cursor: c.value(cursor), doneRanges: c.ranges(doneRanges, atMost: GroupLimits.doneRanges),
+      created: c.value(created),
       updated: c.value(updated), expiry: c.number(expiry),
       claims: c.list(claims, atMost: GroupLimits.claims, blank: GroupClaim(offset: .zero, session: 0)) {
         GroupClaim(offset: c.value($0.offset), session: c.number($0.session))
@@ -190,25 +234,15 @@ extension GroupProgress: Coded {
 
 extension Coder {
   fileprivate func offsets(_ offsets: [Offset]) -> [Offset] { list(offsets, atMost: GroupLimits.offsets) }
-  /// The count of failures stops at `GroupLimits.attempts`, and an attempt follows them.
-  fileprivate func attempt(_ attempt: Int) -> Int { number(attempt, atMost: GroupLimits.attempts + 1) }
   fileprivate func workerID(_ id: String) -> String { text(id, atMost: GroupLimits.workerIDBytes) }
 
   fileprivate func wait(_ time: TimeSpan) -> TimeSpan {
     .milliseconds(number(time.milliseconds, atMost: GroupLimits.waitSeconds * 1000))
   }
 
-  fileprivate func failures(_ counts: [Offset: Int]) -> [Offset: Int] {
-    let sorted = counts.keys.sorted().map { ($0, counts[$0] ?? 0) }
-    let pairs = list(sorted, atMost: GroupLimits.offsets, blank: (Offset.zero, 0)) {
-      (value($0.0), number($0.1, atMost: GroupLimits.attempts))
-    }
-    return Dictionary(pairs) { first, _ in first }
-  }
-
-  fileprivate func ranges(_ ranges: [OffsetRange]) -> [OffsetRange] {
+  fileprivate func ranges(_ ranges: [OffsetRange], atMost limit: Int) -> [OffsetRange] {
     var end: Offset?
-    return list(ranges, atMost: GroupLimits.doneRanges, blank: OffsetRange(first: .zero, last: .zero)) {
+    return list(ranges, atMost: limit, blank: OffsetRange(first: .zero, last: .zero)) {
       let first = value($0.first)
       let last = value($0.last)
       require(first <= last && end.map { $0 < first } ?? true, .invalid("offset ranges out of order"))

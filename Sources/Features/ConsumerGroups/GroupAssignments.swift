@@ -2,78 +2,28 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// Tracks which edge holds which message of one consumer group in one shard. Only the leader has this state, in memory.
+/// Which edge has which job of one consumer group in one shard. Only the leader has this state, in memory.
 ///
 /// ```
-///   cursor ········ position ········ scanned ········ committed
-///          done, assigned to an edge,        │ not scanned yet
-///          or to be assigned again           │
+///   cursor ···························· scanned ··································· committed
+///          done, unless it is in `jobs`          new, unless it is in `jobs`,
+///                                                in `doneAhead` or in a done range
 /// ```
 ///
-/// Messages between the group's cursor and `scanned` are done unless they are in `pending`. Messages are assigned in
-/// the order of the log. When some are returned, `position` moves back to the first of them, and the scan skips those
-/// that are still assigned or done.
-///
-/// A worker can reserve a message for some time: to go on working on it, or as the delay before a retry. The reservation
-/// is kept here, so that it outlives the worker's connection and its edge.
+/// This type applies what edges and workers say about jobs. `GroupScheduler` decides which job comes next.
 struct GroupAssignments {
-  /// An edge, and the messages that are assigned to it.
+  /// An edge that has members or jobs.
   struct Edge {
     let edge: EdgeIdentity
     var members: Int
     var credit: Int
-    /// The edge has attached again, and has not said yet which messages it still has.
+    /// The edge has attached again, and has not said yet which jobs it still has.
     var isOutdated = false
     /// Whether pushes would reach it.
     var isAttached = true
-    var count = 0
-    var bytes = 0
-    /// The edge's score in a weighted round-robin; the highest gets the next message. The weight is the number of
-    /// members, so that each member gets the same share.
+    /// The edge's score in a weighted round-robin; the highest gets the next job. The weight is the number of members,
+    /// so that each member gets the same share.
     var turn = 0
-
-    var hasCredit: Bool { isAttached && members > 0 && count < credit && bytes < GroupLimits.creditBytes }
-  }
-
-  /// The latest delivery of a message.
-  enum Attempt: Equatable {
-    /// An earlier leader has assigned the message.
-    case unknown
-    /// It counts as failed if the message is assigned again.
-    case running(Int)
-    /// It is counted in `failures`, or does not count.
-    case over
-  }
-
-  struct Pending {
-    let offset: Offset
-    var bytes: Int
-    var edge: EdgeIdentity?
-    /// Another edge had the message before, and one of its sessions may still have it.
-    var wasReassigned = false
-    /// How many deliveries to workers have failed.
-    var failures = 0
-    /// See `Overtaking.publisher`. Nil if an edge has reported the message.
-    var publisher: UInt64?
-    var attempt = Attempt.unknown
-    /// The message is not assigned again before this time.
-    var reservedUntil: Instant?
-    /// A worker has reported the last failure itself, so the message has not crashed that worker.
-    var wasRetried = false
-
-    /// Whether the message must be assigned again.
-    var isWaiting: Bool { edge == nil && reservedUntil == nil }
-
-    fileprivate mutating func beginAttempt() {
-      if case .running(let abandoned) = attempt { count(failures: abandoned, isReported: false) }
-      attempt = .running(failures + 1)
-    }
-
-    fileprivate mutating func count(failures: Int, isReported: Bool) {
-      self.failures = min(failures, GroupLimits.attempts)
-      wasRetried = isReported
-      attempt = .over
-    }
   }
 
   /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other
@@ -98,15 +48,6 @@ struct GroupAssignments {
     }
   }
 
-  /// What to do with a message that a scan has found.
-  enum Decision: Equatable {
-    case assign(EdgeIdentity)
-    /// The message is done or assigned.
-    case skip
-    /// No edge can accept the message now.
-    case wait
-  }
-
   /// The result of a session's claim to a message.
   enum ClaimResult: Equatable {
     case granted
@@ -117,41 +58,57 @@ struct GroupAssignments {
     case undecided
   }
 
+  /// What the leader knows when it judges the word of an edge or a worker.
+  struct Context {
+    let now: Instant
+    /// Nil if the group does not exist yet.
+    let progress: GroupProgress?
+    /// An earlier leader may have assigned the messages up to this offset.
+    let inherited: Offset
+  }
+
+  /// The outcome of a request about the jobs of workers.
+  struct Verdict {
+    var lost: [LostJob] = []
+    /// The edges that must be told, each with its jobs.
+    var affected: [(edge: EdgeIdentity, items: [JobAttempt])] = []
+  }
+
   private(set) var edges: [Edge] = []
-  /// In the order of the log.
-  private(set) var pending: [Pending] = []
+  private(set) var jobs = GroupJobs()
   private(set) var scanned: Offset
-  /// Everything up to here is done or assigned. The next scan starts here.
-  private(set) var position: Offset
   /// Acknowledged messages that are not in the log yet, in any order.
   private(set) var acknowledged: [Offset] = []
-  /// Acknowledged messages after `scanned`, including those whose acknowledgement is already in the log.
-  private var doneAhead: Set<Offset> = []
+  /// Acknowledged messages after `scanned` that the stored progress may lack, each with its `GroupJob.rangeStart`. For
+  /// lookups only.
+  private var doneAhead: [Offset: Offset] = [:]
   private var reassigned = ReassignedMessages()
-  /// Messages that an edge has returned before any scan has reached them.
-  private var reassignedAhead: Set<Offset> = []
-  /// Increases whenever a scan in progress has become useless.
-  private(set) var round = 0
-  private(set) var overtaking = Overtaking()
-  /// For each message that was assigned out of order and whose acknowledgement is not in the log: the offset after the
-  /// group's previous message. The message's done range begins there, so that adjacent ranges merge. For lookups only.
-  private var rangeStarts: [Offset: Offset] = [:]
-  /// No reservation ends earlier.
-  private var nextReservationEnd: Instant?
+  var overtaking = Overtaking()
+  /// At this number of unfinished jobs, the group begins no new one. `GroupMemory` lowers it for an owner that has
+  /// used up its quota.
+  var jobLimit = GroupLimits.unfinished
 
   /// For a leader that does not know any edge yet.
-  init(after cursor: Offset = .zero) {
-    scanned = cursor
-    position = cursor
-  }
+  init(after cursor: Offset = .zero) { scanned = cursor }
 
   var members: Int { edges.reduce(0) { $0 + $1.members } }
-  var canAssign: Bool {
-    !overtaking.hasPrecedence && edges.contains(where: \.hasCredit)
-      && (position < scanned || pending.count < GroupLimits.pending)
-  }
+  var hasCredit: Bool { edges.contains(where: hasCredit) }
+  var isFull: Bool { jobs.count >= jobLimit }
+  /// The size of the copies that edges hold.
+  var assignedBytes: Int { edges.reduce(0) { $0 + jobs.load(of: $1.edge).bytes } }
 
   func contains(_ edge: EdgeIdentity) -> Bool { index(of: edge) != nil }
+
+  /// Whether the group has neither begun nor finished the message.
+  func isNew(_ offset: Offset, _ progress: GroupProgress?) -> Bool {
+    offset > scanned && jobs[offset] == nil && doneAhead[offset] == nil && progress?.isDone(offset) != true
+  }
+
+  /// Whether a message may be begun or finished before the scan for new jobs has reached it. Each such message can add
+  /// a done range.
+  func hasRoomAhead(_ progress: GroupProgress?) -> Bool {
+    max(jobs.count, progress?.doneRanges.count ?? 0) + doneAhead.count < jobLimit + GroupLimits.outOfOrder
+  }
 
   // MARK: Edges
 
@@ -159,462 +116,305 @@ struct GroupAssignments {
   /// earlier leader.
   mutating func begin(after cursor: Offset) {
     scanned = max(scanned, cursor)
-    position = scanned
-    pending.removeAll { $0.offset <= cursor }
-    for index in edges.indices { recount(index) }
-    doneAhead = doneAhead.filter { $0 > cursor }
-    round += 1
+    while let first = jobs.all.first, first.offset <= cursor { jobs.remove(first.offset) }
   }
 
-  /// Adds an edge or updates it. If it is outdated, the messages that it does not report are assigned again.
-  mutating func join(_ edge: EdgeIdentity, _ membership: GroupMembership) {
-    let credit = min(max(0, membership.credit), GroupLimits.credit)
-    if let index = index(of: edge), !edges[index].isOutdated {
-      edges[index].members = membership.members
-      edges[index].credit = credit
-      return
+  /// Adds an edge or updates it. If it is outdated, the jobs that it does not report are assigned again. The verdict
+  /// names the edges from which jobs have moved to this one.
+  @discardableResult mutating func join(_ edge: EdgeIdentity, _ membership: GroupMembership, _ context: Context)
+    -> Verdict
+  {
+    let isReport = index(of: edge).map { edges[$0].isOutdated } ?? true
+    if !contains(edge) { edges.append(Edge(edge: edge, members: 0, credit: 0)) }
+    guard let index = index(of: edge) else { preconditionFailure("the edge was just added") }
+    edges[index].members = membership.members
+    edges[index].credit = min(max(0, membership.credit), GroupLimits.credit)
+    edges[index].isOutdated = false
+    if isReport {
+      let reported = Set(membership.holding + membership.leases.map(\.job.offset))
+      for offset in jobs.offsets(at: edge) where !reported.contains(offset) {
+        jobs.update(offset) { $0.takeBack(at: context.now) }
+      }
+      for offset in membership.holding {
+        if isNew(offset, context.progress) { jobs.insert(GroupJob(offset)) }
+        // If another edge has the message too, nothing changes: it is done when either of them acknowledges it.
+        if let job = jobs[offset], job.edge == nil { jobs.update(offset) { $0.adopt(by: edge) } }
+      }
     }
-    var holder = Edge(edge: edge, members: membership.members, credit: credit)
-    if let index = index(of: edge) {
-      holder.turn = edges[index].turn
-      edges.remove(at: index)
+    var verdict = Verdict()
+    for lease in membership.leases where isReport || lease.isClaim { accept(lease, at: edge, context, &verdict) }
+    removeIdleEdges()
+    return verdict
+  }
+
+  private mutating func accept(
+    _ lease: LeaseReport, at edge: EdgeIdentity, _ context: Context, _ verdict: inout Verdict
+  ) {
+    // An edge reports only what a leader has given it. A claim is the word of a client.
+    if lease.isClaim {
+      inherit(lease.job, context)
+    } else if isNew(lease.job.offset, context.progress) {
+      jobs.insert(GroupJob(inherited: lease.job))
     }
-    unassign { $0.edge == edge && !membership.holding.contains($0.offset) }
-    for offset in membership.holding { keepAssigned(offset, edge) }
-    for item in pending where item.edge == edge {
-      holder.count += 1
-      holder.bytes += item.bytes
+    guard let job = jobs[lease.job.offset] else { return verdict.lost.append(LostJob(lease.job, .notInProgress)) }
+    let isRunning = job.isInAttempt && job.attempt == lease.job.attempt
+    // Two edges can report one job to a new leader, if one of them has missed the end of its attempt.
+    guard isRunning || (!lease.isClaim && lease.job.attempt > job.attempt) else {
+      return verdict.lost.append(LostJob(lease.job, .attemptOver))
     }
-    edges.append(holder)
-    removeIfDone(edges.count - 1)
+    if let other = job.edge, other != edge {
+      // The worker has moved, and it is not known in which direction. Its extensions reach either edge.
+      if isRunning, !lease.isClaim { return verdict.affected.add(lease.job, for: edge) }
+      verdict.affected.add(JobAttempt(job.offset, job.attempt), for: other)
+    }
+    jobs.update(job.offset) {
+      $0.move(to: edge, attempt: lease.job.attempt, keptUntil: lease.keptFor.map { context.now + $0 })
+    }
+  }
+
+  /// Takes a worker's word that it has a job, if an earlier leader may have assigned that job.
+  private mutating func inherit(_ job: JobAttempt, _ context: Context) {
+    guard job.offset <= context.inherited, context.progress != nil, isNew(job.offset, context.progress),
+      hasRoomAhead(context.progress)
+    else { return }
+    jobs.insert(GroupJob(inherited: job))
   }
 
   mutating func leave(_ edge: EdgeIdentity) {
-    guard let index = index(of: edge) else { return }
-    edges[index].members = 0
-    removeIfDone(index)
+    if let index = index(of: edge) { edges[index].members = 0 }
+    removeIdleEdges()
   }
 
-  mutating func handle(_ event: EdgeEvent) {
+  mutating func handle(_ event: EdgeEvent, at now: Instant) {
     switch event {
     case .attached(let edge): if let index = index(of: edge) { edges[index].isOutdated = true }
-    case .reported(let edge): if let index = index(of: edge), edges[index].isOutdated { remove(edge) }
-    case .lost(let edge): remove(edge)
+    case .reported(let edge): if let index = index(of: edge), edges[index].isOutdated { remove(edge, at: now) }
+    case .lost(let edge): remove(edge, at: now)
     case .settled: break
     }
   }
 
-  /// Returns whether messages can be assigned now. The group waits for a busy edge, so that its members get their share.
+  /// Returns whether jobs can be assigned now. The group waits for a busy edge, so that its members get their share.
   mutating func updateContacts(_ contact: (EdgeIdentity) -> EdgeContact) -> Bool {
     for index in edges.indices {
       let contact = contact(edges[index].edge)
       edges[index].isAttached = contact == .ready || contact == .busy
-      if contact == .busy, edges[index].hasCredit { return false }
+      if contact == .busy, hasCredit(edges[index]) { return false }
     }
     return true
   }
 
-  /// The edge's workers may still run, and can reserve their messages at another edge until those are assigned again.
-  mutating func remove(_ edge: EdgeIdentity) {
-    if let index = index(of: edge) { edges.remove(at: index) }
-    unassign(endingAttempts: false) { $0.edge == edge }
+  mutating func remove(_ edge: EdgeIdentity, at now: Instant) {
+    for offset in jobs.offsets(at: edge) { jobs.update(offset) { $0.loseEdge(at: now) } }
+    edges.removeAll { $0.edge == edge }
   }
 
-  mutating func release(_ edge: EdgeIdentity, _ offsets: [Offset]) {
-    guard let index = index(of: edge) else { return }
-    let released = Set(offsets)
-    unassign { $0.edge == edge && released.contains($0.offset) }
-    recount(index)
-    removeIfDone(index)
+  mutating func release(_ offsets: [Offset], from edge: EdgeIdentity, at now: Instant) {
+    for offset in offsets where jobs[offset]?.edge == edge { jobs.update(offset) { $0.takeBack(at: now) } }
+    removeIdleEdges()
   }
 
-  /// Returns whether one of the messages was assigned and is not done.
-  @discardableResult mutating func countFailure(of offsets: [Offset]) -> Bool {
-    var hasCounted = false
+  mutating func forgetCopies(of offsets: [Offset], at edge: EdgeIdentity) {
+    for offset in offsets where jobs[offset]?.edge == edge { jobs.update(offset) { $0.forgetCopy() } }
+  }
+
+  /// Ends attempts whose leases have ended at the edge. Without an edge, a client is about to move the jobs to the
+  /// dead-letter queue. Returns whether the group has begun and not finished one of the jobs.
+  @discardableResult mutating func countFailure(of offsets: [Offset], from edge: EdgeIdentity?, at now: Instant) -> Bool
+  {
     for offset in offsets {
-      let index = pendingIndex(of: offset)
-      guard index < pending.count, pending[index].offset == offset else { continue }
-      hasCounted = true
-      // The worker has changed its lease while that was ending at the edge.
-      guard pending[index].reservedUntil == nil, pending[index].attempt != .over else { continue }
-      pending[index].count(failures: pending[index].failures + 1, isReported: false)
-      if let publisher = pending[index].publisher { overtaking.countFailure(of: publisher) }
+      guard let job = jobs[offset], edge == nil || job.edge == edge else { continue }
+      if jobs.update(offset, { $0.abandon(at: now) }) { overtaking.countFailure(of: job.publisher) }
     }
-    return hasCounted
+    return offsets.contains { jobs[$0] != nil }
   }
 
-  /// The failure counts of the messages that the edge holds and that have failed before.
-  func failures(at edge: EdgeIdentity) -> [Offset: Int] {
-    var counts: [Offset: Int] = [:]
-    for item in pending where item.failures > 0 && item.edge == edge && counts.count < GroupLimits.offsets {
-      counts[item.offset] = item.failures
+  /// Extends or ends the attempts of a worker. The verdict names the edges that have the jobs.
+  mutating func changeLeases(of named: [JobAttempt], _ change: LeaseChange, _ context: Context) -> Verdict {
+    var verdict = Verdict()
+    for name in named {
+      inherit(name, context)
+      guard let job = jobs[name.offset], job.isInAttempt, job.attempt == name.attempt else {
+        verdict.lost.append(LostJob(name, jobs[name.offset] == nil ? .notInProgress : .attemptOver))
+        continue
+      }
+      jobs.update(job.offset) { $0.change(change, at: context.now) }
+      if case .retry = change { overtaking.countFailure(of: job.publisher) }
+      if let edge = job.edge { verdict.affected.add(name, for: edge) }
     }
-    return counts
-  }
-
-  /// The messages that the edge holds, and whose last failure a worker has reported.
-  func retried(at edge: EdgeIdentity) -> [Offset] {
-    Array(pending.lazy.filter { $0.wasRetried && $0.edge == edge }.map(\.offset).prefix(GroupLimits.offsets))
-  }
-
-  /// Extends or ends a worker's attempt. Returns the edge that has the message, which must be told.
-  ///
-  /// An earlier leader may have assigned the messages up to `inherited`. For them, the worker's word is all there is.
-  mutating func changeLease(
-    of offset: Offset, attempt: Int, _ change: LeaseChange, at now: Instant, _ progress: GroupProgress,
-    inherited: Offset
-  ) -> Result<EdgeIdentity?, ShardError> {
-    let index = pendingIndex(of: offset)
-    if index == pending.count || pending[index].offset != offset {
-      guard offset > scanned, offset <= inherited || reassignedAhead.contains(offset), !progress.isDone(offset),
-        !doneAhead.contains(offset), pending.count < GroupLimits.pending
-      else { return .failure(.notInProgress) }
-      reassignedAhead.remove(offset)
-      pending.insert(Pending(offset: offset, bytes: 0, edge: nil, wasReassigned: true), at: index)
-    }
-    guard attempt > 0, [.unknown, .running(attempt)].contains(pending[index].attempt) else {
-      return .failure(.attemptIsOver)
-    }
-    pending[index].failures = attempt - 1
-    var end = now
-    switch change {
-    case .extend(let time):
-      end = now + time
-      pending[index].attempt = .running(attempt)
-    case .retry(let delay, _):
-      end = now + delay
-      pending[index].count(failures: attempt, isReported: true)
-      if let publisher = pending[index].publisher { overtaking.countFailure(of: publisher) }
-    case .release: pending[index].attempt = .over
-    }
-    pending[index].reservedUntil = end
-    nextReservationEnd = min(nextReservationEnd ?? end, end)
-    return .success(pending[index].edge)
-  }
-
-  mutating func endReservations(at now: Instant) {
-    guard let next = nextReservationEnd, next <= now else { return }
-    var first: Offset?
-    for index in pending.indices where pending[index].reservedUntil.map({ $0 <= now }) == true {
-      pending[index].reservedUntil = nil
-      if first == nil, pending[index].isWaiting { first = pending[index].offset }
-    }
-    nextReservationEnd = pending.lazy.compactMap(\.reservedUntil).min()
-    scanAgain(from: first)
+    return verdict
   }
 
   /// Makes a message that was done available again. The group's stored progress must already show it as not done.
   mutating func reopen(_ offset: Offset) {
     acknowledged.removeAll { $0 == offset }
-    doneAhead.remove(offset)
+    doneAhead[offset] = nil
     // Otherwise, the session that gets it now would be told after a reconnect that another member has finished it.
     reassigned.remove(offset)
-    let index = pendingIndex(of: offset)
-    guard offset > .zero, offset <= scanned, index == pending.count || pending[index].offset != offset else { return }
-    pending.insert(Pending(offset: offset, bytes: 0, edge: nil, wasReassigned: true, attempt: .over), at: index)
-    position = min(position, Offset(offset.value - 1))
-    round += 1
+    if offset > .zero, offset <= scanned, jobs[offset] == nil { jobs.insert(GroupJob(reopened: offset)) }
   }
 
-  /// Records that an edge has a message. If another edge has it too, nothing changes: the message is done when either
-  /// of them acknowledges it.
-  private mutating func keepAssigned(_ offset: Offset, _ edge: EdgeIdentity) {
-    let index = pendingIndex(of: offset)
-    if index < pending.count, pending[index].offset == offset {
-      if pending[index].edge == nil { pending[index].edge = edge }
-    } else if offset > scanned, !doneAhead.contains(offset) {
-      pending.insert(
-        Pending(offset: offset, bytes: 0, edge: edge, wasReassigned: reassignedAhead.remove(offset) != nil), at: index)
-    }
+  // MARK: For the scheduler
+
+  /// Ends the delays that are over, and forgets what is no longer needed.
+  mutating func beginTurn(at now: Instant, _ progress: GroupProgress) {
+    jobs.endTimers(at: now)
+    jobs.shrink()
+    if !doneAhead.isEmpty { doneAhead = doneAhead.filter { $0.key > scanned && !progress.isDone($0.key) } }
   }
 
-  private mutating func unassign(endingAttempts: Bool = true, _ isBack: (Pending) -> Bool) {
-    var first: Offset?
-    for index in pending.indices where pending[index].edge != nil && isBack(pending[index]) {
-      pending[index].edge = nil
-      pending[index].wasReassigned = true
-      guard pending[index].isWaiting else { continue }
-      if endingAttempts { pending[index].attempt = .over }
-      if first == nil { first = pending[index].offset }
-    }
-    scanAgain(from: first)
+  /// The scan for new jobs has examined everything up to this offset.
+  mutating func advance(to offset: Offset) { scanned = max(scanned, offset) }
+
+  /// Gives a message that is new or due to one of the edges that have credit, and returns its job.
+  mutating func assign(_ message: GroupScan.Message, rangeStart: Offset? = nil) -> GroupJob {
+    let known = jobs[message.offset]
+    var job = known ?? GroupJob(message.offset, rangeStart: rangeStart)
+    let edge = job.isSuspect ? leastBusyEdge() : nextEdge()
+    job.assign(to: edge, bytes: message.record.count, publisher: message.publisher)
+    if known == nil { jobs.insert(job) } else { jobs.update(job.offset) { $0 = job } }
+    return job
   }
 
-  /// Call this when messages have begun to wait, with the first of them.
-  private mutating func scanAgain(from first: Offset?) {
-    // A later scan will find these messages.
-    for item in pending where item.isWaiting && item.offset > scanned {
-      reassignedAhead.insert(item.offset)
-      if item.offset <= overtaking.position { overtaking.move(to: Offset(item.offset.value - 1)) }
+  /// Finishes the jobs that nobody runs and that a page lacks, because they have expired or were deleted. Returns
+  /// whether there were any.
+  mutating func finishMissingJobs(after start: Offset, in page: GroupScan.Page) -> Bool {
+    guard start < page.end else { return false }
+    let missing = jobs.all[jobs.index(from: start.next)..<jobs.index(from: page.end.next)].filter {
+      ($0.isDue || ($0.edge == nil && !$0.isInAttempt)) && !page.contains($0.offset)
     }
-    pending.removeAll { $0.isWaiting && $0.offset > scanned }
-    guard let first, first <= position else { return }
-    position = Offset(first.value - 1)
-    round += 1
+    acknowledge(missing.map(\.offset))
+    return !missing.isEmpty
   }
 
-  // MARK: Assignment
-
-  /// Passes over the messages that are assigned or done. After a retry of an old message, the scan would otherwise read
-  /// the whole log since then, and new messages would wait for that.
-  mutating func skipToNextWaiting() {
-    guard position < scanned else { return }
-    let next = pending[pendingIndex(of: position.next)...].first(where: \.isWaiting)
-    position = next.map { min(scanned, Offset($0.offset.value - 1)) } ?? scanned
-  }
-
-  /// Decides on a message that a scan has found. No other message between `position` and this one matches the filter.
-  mutating func offer(_ offset: Offset, bytes: Int, publisher: UInt64? = nil, isDone: Bool) -> Decision {
-    completeMissing(before: offset)
-    let position = pendingIndex(of: offset)
-    let isKnown = position < pending.count && pending[position].offset == offset
-    if isDone, isKnown, pending[position].edge == nil {
-      // An edge reported the message when it joined, and it was acknowledged at the same time.
-      pending.remove(at: position)
-      advance(to: offset)
-      return .skip
-    }
-    if isKnown ? !pending[position].isWaiting : offset <= scanned || isDone || doneAhead.contains(offset) {
-      advance(to: offset)
-      return .skip
-    }
-    guard isKnown || pending.count < GroupLimits.pending, !overtaking.hasPrecedence, let index = nextEdge() else {
-      return .wait
-    }
-    if isKnown {
-      pending[position].edge = edges[index].edge
-      pending[position].bytes = bytes
-    } else {
-      let hasMoved = reassignedAhead.remove(offset) != nil
-      pending.insert(
-        Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved), at: position)
-    }
-    pending[position].publisher = publisher
-    pending[position].beginAttempt()
-    overtaking.assignedInRow = 0
-    edges[index].count += 1
-    edges[index].bytes += bytes
-    advance(to: offset)
-    return .assign(edges[index].edge)
-  }
-
-  /// Ends a scan. No message between `position` and this offset matches the filter.
-  mutating func finishScan(at offset: Offset) {
-    guard offset > position else { return }
-    completeMissing(before: offset.next)
-    advance(to: offset)
+  private func hasCredit(_ edge: Edge) -> Bool {
+    let load = jobs.load(of: edge.edge)
+    return edge.isAttached && edge.members > 0 && load.count < edge.credit && load.bytes < GroupLimits.creditBytes
   }
 
   /// The edges take turns in proportion to the number of their members.
-  private mutating func nextEdge() -> Int? {
+  private mutating func nextEdge() -> EdgeIdentity {
     var best: Int?
     var shares = 0
-    for index in edges.indices where edges[index].hasCredit {
+    for index in edges.indices where hasCredit(edges[index]) {
       edges[index].turn += edges[index].members
       shares += edges[index].members
       if best.map({ edges[index].turn > edges[$0].turn }) ?? true { best = index }
     }
-    if let best { edges[best].turn -= shares }
-    return best
+    guard let best else { preconditionFailure("no edge has credit") }
+    edges[best].turn -= shares
+    return edges[best].edge
   }
 
-  private mutating func advance(to offset: Offset) {
-    position = max(position, offset)
-    guard offset > scanned else { return }
-    scanned = offset
-    if !doneAhead.isEmpty { doneAhead = doneAhead.filter { $0 > offset } }
-    if !rangeStarts.isEmpty { rangeStarts = rangeStarts.filter { $0.key > offset } }
-  }
-
-  /// Messages that had to be assigned again, and that the scan did not find, have expired. They are done.
-  private mutating func completeMissing(before offset: Offset) {
-    let from = pendingIndex(of: position.next)
-    let to = pendingIndex(of: offset)
-    guard from < to else { return }
-    for item in pending[from..<to] where item.isWaiting { acknowledged.append(item.offset) }
-    pending.removeAll { $0.isWaiting && $0.offset > position && $0.offset < offset }
-  }
-
-  // MARK: Overtaking
-
-  /// Returns the offset after which the second scan must read now, or nil.
-  mutating func beginOvertaking(_ progress: GroupProgress, committed: Offset) -> Offset? {
-    guard overtaking.hasFailures else { return nil }
-    if scanned >= committed, !pending.contains(where: { $0.failures > 0 }) { endOvertaking() }
-    guard overtaking.isActive else { return nil }
-    if overtaking.position < scanned { overtaking.move(to: scanned) }
-    if overtaking.state == .waiting, !edges.contains(where: \.hasCredit) { return nil }
-    // Drop the offsets that the stored progress already covers.
-    doneAhead = doneAhead.filter { !progress.isDone($0) }
-    guard overtaking.position < committed, hasRoomToOvertake(progress) else {
-      pauseOvertaking()
-      return nil
+  /// The last attempt of a job that may crash its worker needs an empty worker, and this edge is most likely to have
+  /// one.
+  private func leastBusyEdge() -> EdgeIdentity {
+    let best = edges.filter(hasCredit).min {
+      jobs.load(of: $0.edge).count * $1.members < jobs.load(of: $1.edge).count * $0.members
     }
-    return overtaking.position
+    guard let best else { preconditionFailure("no edge has credit") }
+    return best.edge
   }
 
-  /// Lets the main scan use all credit until the second scan reads again.
-  mutating func pauseOvertaking() { overtaking.state = .idle }
-  mutating func endOvertaking() { overtaking = Overtaking() }
-
-  private func hasRoomToOvertake(_ progress: GroupProgress) -> Bool {
-    progress.doneRanges.count + doneAhead.count + pending.count < Overtaking.maximumRanges
-  }
-
-  /// Like `offer`, for a message that the second scan has found.
-  mutating func offerAhead(_ offset: Offset, bytes: Int, publisher: UInt64?, _ progress: GroupProgress) -> Decision {
-    guard offset > overtaking.position else { return .skip }
-    let position = pendingIndex(of: offset)
-    let isKnown = position < pending.count && pending[position].offset == offset
-    if offset <= scanned || isKnown || overtaking.isDeprioritized(publisher) || doneAhead.contains(offset)
-      || progress.isDone(offset)
-    {
-      overtaking.move(to: offset)
-      return .skip
-    }
-    guard hasRoomToOvertake(progress), let index = nextEdge() else {
-      overtaking.state = .waiting
-      return .wait
-    }
-    let hasMoved = reassignedAhead.remove(offset) != nil
-    pending.insert(
-      Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved, publisher: publisher),
-      at: position)
-    pending[position].beginAttempt()
-    rangeStarts[offset] = overtaking.lastMessage.next
-    edges[index].count += 1
-    edges[index].bytes += bytes
-    overtaking.assignedInRow += 1
-    overtaking.move(to: offset)
-    return .assign(edges[index].edge)
-  }
-
-  /// Ends a page of the second scan. `committed` is where the log ended when the page was requested.
-  mutating func finishPageAhead(at offset: Offset, committed: Offset) {
-    overtaking.finishPage(at: offset)
-    overtaking.state = offset < committed ? .reading : .idle
-  }
-
-  // MARK: Finished messages
+  // MARK: Finished jobs
 
   /// Marks messages as done, regardless of which edge has them now.
   mutating func acknowledge(_ offsets: [Offset]) {
     for offset in offsets {
+      let job = jobs.remove(offset)
       acknowledged.append(offset)
-      if offset > scanned { doneAhead.insert(offset) }
-      let position = pendingIndex(of: offset)
-      guard position < pending.count, pending[position].offset == offset else { continue }
-      let item = pending.remove(at: position)
-      if item.wasReassigned { reassigned.insert(offset, 0) }
-      guard let edge = item.edge, let index = index(of: edge) else { continue }
-      edges[index].count -= 1
-      edges[index].bytes -= item.bytes
-      removeIfDone(index)
+      if offset > scanned, doneAhead[offset] == nil { doneAhead[offset] = job?.rangeStart ?? offset }
+      if job?.wasReassigned == true { reassigned.insert(offset, 0) }
     }
+    removeIdleEdges()
   }
 
   /// Acknowledges offsets that a client has named, and returns them grouped by the edge that held them.
   ///
-  /// An offset that no scan has reached may have been assigned by an earlier leader. Each such offset can add a range
-  /// to the group's progress, so only a limited number is accepted. The other messages are delivered again.
+  /// An offset that no scan has reached may have been assigned by an earlier leader. Only a limited number of these is
+  /// accepted. The other messages are delivered again.
   mutating func finish(_ offsets: [Offset], _ progress: GroupProgress, committed: Offset) -> [(
-    edge: EdgeIdentity, offsets: [Offset]
+    edge: EdgeIdentity, items: [Offset]
   )] {
-    var holders = edges.map { (edge: $0.edge, offsets: [Offset]()) }
+    var holders: [(edge: EdgeIdentity, items: [Offset])] = []
     for offset in offsets {
-      let index = pendingIndex(of: offset)
-      if index < pending.count, pending[index].offset == offset {
-        if let holder = holders.firstIndex(where: { $0.edge == pending[index].edge }) {
-          holders[holder].offsets.append(offset)
-        }
-      } else {
-        guard offset > scanned, offset <= committed, !progress.isDone(offset), !doneAhead.contains(offset),
-          max(doneAhead.count, progress.doneRanges.count) < GroupLimits.pending
-        else { continue }
-      }
+      let job = jobs[offset]
+      guard job != nil || (offset <= committed && isNew(offset, progress) && hasRoomAhead(progress)) else { continue }
+      if let edge = job?.edge { holders.add(offset, for: edge) }
       acknowledge([offset])
     }
-    return holders.filter { !$0.offsets.isEmpty }
+    return holders
   }
 
-  /// Decides on the claim of a session that has the message in progress. The message may come from an earlier edge,
-  /// which failed after the session was saved and before the group was informed. The session keeps the message unless
-  /// another member has received it since.
+  /// Decides on the claim of an MQTT session that has the message in progress. The message may come from an earlier
+  /// edge, which failed after the session was saved and before the group was informed. The session keeps the message
+  /// unless another member has received it since.
   ///
   /// `owner` is the session that has the message according to the log. It decides, because this leader may not have
   /// seen that claim.
   mutating func claim(_ offset: Offset, by session: UInt64, at edge: EdgeIdentity, owner: UInt64? = nil) -> ClaimResult
   {
-    let index = pendingIndex(of: offset)
     if let owner {
       acknowledge([offset])
       return owner == session ? .granted : .refused
-    } else if index < pending.count, pending[index].offset == offset {
-      guard pending[index].edge == nil || pending[index].edge == edge || !pending[index].wasReassigned else {
-        return .undecided
-      }
-      if pending[index].wasReassigned { reassigned.insert(offset, session) }
+    } else if let job = jobs[offset] {
+      guard job.edge == nil || job.edge == edge || !job.wasReassigned else { return .undecided }
+      if job.wasReassigned { reassigned.insert(offset, session) }
     } else if let owner = reassigned[offset], owner != session {
       return .refused
-    } else if reassignedAhead.remove(offset) != nil {
-      reassigned.insert(offset, session)
     }
     acknowledge([offset])
     return .granted
   }
 
   /// Takes the acknowledgements that are not in the log yet, in order, as many as fit into one command. Each is widened
-  /// to the surrounding range in which no message is pending.
+  /// to the surrounding range in which no job is unfinished.
   mutating func removeDone(cursor: Offset) -> [OffsetRange] {
     acknowledged.sort()
     var ranges: [OffsetRange] = []
     for (index, offset) in acknowledged.enumerated() where offset > cursor {
       if let last = ranges.last, last.last >= offset { continue }
-      guard ranges.count < GroupLimits.doneRanges else {
+      guard ranges.count < GroupLimits.rangesPerCommand else {
         acknowledged.removeFirst(index)
         return ranges
       }
       let range = doneRange(around: offset, cursor: cursor)
       ranges.append(OffsetRange(first: max(range.first, ranges.last?.last.next ?? .zero), last: range.last))
-      rangeStarts[offset] = nil
     }
     acknowledged.removeAll(keepingCapacity: true)
     return ranges
   }
 
-  /// The range up to `scanned`, or up to the first pending message.
+  /// The range up to `scanned`, or up to the first unfinished job.
   func idleRange(cursor: Offset) -> OffsetRange? {
-    let end = min(scanned, pending.first.map { Offset($0.offset.value - 1) } ?? scanned)
+    let end = min(scanned, jobs.all.first.map { Offset($0.offset.value - 1) } ?? scanned)
     return end > cursor ? OffsetRange(first: cursor.next, last: end) : nil
   }
 
   private func doneRange(around offset: Offset, cursor: Offset) -> OffsetRange {
-    let index = pendingIndex(of: offset)
-    // The message was acknowledged before the first scan found it, so little is known about its neighbours.
-    guard offset <= scanned, index == pending.count || pending[index].offset != offset else {
-      return OffsetRange(first: rangeStarts[offset] ?? offset, last: offset)
+    // The message was acknowledged before the scan for new jobs found it, so little is known about its neighbours.
+    guard offset <= scanned, jobs[offset] == nil else {
+      return OffsetRange(first: doneAhead[offset] ?? offset, last: offset)
     }
-    let first = index == 0 ? cursor.next : max(pending[index - 1].offset.next, cursor.next)
-    let last = index == pending.count ? scanned : min(scanned, Offset(pending[index].offset.value - 1))
+    let index = jobs.index(from: offset)
+    let first = index == 0 ? cursor.next : max(jobs.all[index - 1].offset.next, cursor.next)
+    let last = index == jobs.count ? scanned : min(scanned, Offset(jobs.all[index].offset.value - 1))
     return OffsetRange(first: first, last: last)
   }
 
   // MARK: Helpers
 
   private func index(of edge: EdgeIdentity) -> Int? { edges.firstIndex { $0.edge == edge } }
-  private func pendingIndex(of offset: Offset) -> Int { pending.lowerBound { $0.offset < offset } }
 
-  private mutating func recount(_ index: Int) {
-    let edge = edges[index].edge
-    edges[index].count = 0
-    edges[index].bytes = 0
-    for item in pending where item.edge == edge {
-      edges[index].count += 1
-      edges[index].bytes += item.bytes
-    }
+  private mutating func removeIdleEdges() {
+    edges.removeAll { [jobs] in $0.members == 0 && jobs.load(of: $0.edge).count == 0 }
   }
+}
 
-  private mutating func removeIfDone(_ index: Int) {
-    if edges[index].members == 0, edges[index].count == 0 { edges.remove(at: index) }
+extension Array {
+  /// Collects items by edge, in the order in which the edges first appear.
+  mutating func add<Item>(_ item: Item, for edge: EdgeIdentity) where Element == (edge: EdgeIdentity, items: [Item]) {
+    guard let index = firstIndex(where: { $0.edge == edge }) else { return append((edge, [item])) }
+    self[index].items.append(item)
   }
 }

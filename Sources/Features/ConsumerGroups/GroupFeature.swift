@@ -17,7 +17,7 @@ public final class GroupFeature: ShardFeature {
   public static let gauges = [stored, members]
   /// After this time, the messages of a lost edge are assigned to other edges. An edge that is alive reconnects sooner,
   /// so its messages are not delivered twice.
-  public static let grace: TimeSpan? = .seconds(2)
+  public static let grace: TimeSpan? = GroupLimits.reconnectTime
 
   private var groups = GroupCoordinator()
   /// Resets that wait until a new leader knows the groups' members.
@@ -32,7 +32,7 @@ public final class GroupFeature: ShardFeature {
 
   public func handle(_ event: EdgeEvent, _ shard: Shard) {
     if case .settled = event { inherited = shard.log.committed }
-    groups.handle(event)
+    groups.handle(event, at: shard.now)
   }
 
   public func handle(_ event: ShardEvent, _ shard: Shard) {
@@ -77,7 +77,8 @@ public final class GroupFeature: ShardFeature {
     let name = request.group
     shard.observeTurns(true)
     switch (request.operation, requester.identity) {
-    case (.join, nil), (.leave, nil), (.release, nil), (.claim, nil): answer(requester, .notAttached, shard)
+    case (.join, nil), (.leave, nil), (.release, nil), (.claim, nil), (.delivered, nil), (.fetch, nil):
+      answer(requester, .notAttached, shard)
     case (.join(let membership), let edge?): join(name, membership, at: edge, requester, shard)
     case (.leave(let isPermanent), let edge?): leave(name, at: edge, isPermanent: isPermanent, requester, shard)
     case (.acknowledge(let offsets), _):
@@ -87,18 +88,22 @@ public final class GroupFeature: ShardFeature {
       groups[index].assignments.acknowledge(offsets)
       groups[index].acknowledging.append(requester)
     case (.release(let offsets), let edge?):
-      if let index = groups.index(of: name) {
-        groups[index].assignments.release(edge, offsets)
-      }
+      if let index = groups.index(of: name) { groups[index].assignments.release(offsets, from: edge, at: shard.now) }
       answer(requester, nil, shard)
+    case (.delivered(let offsets), let edge?):
+      if let index = groups.index(of: name) { groups[index].assignments.forgetCopies(of: offsets, at: edge) }
+      answer(requester, nil, shard)
+    case (.fetch(let offset), .some): fetch(offset, of: name, requester, shard)
     case (.countFailure(let offsets), let edge):
-      let hasCounted = groups.index(of: name).map { groups[$0].assignments.countFailure(of: offsets) } ?? false
+      let hasCounted =
+        groups.index(of: name).map { groups[$0].assignments.countFailure(of: offsets, from: edge, at: shard.now) }
+        ?? false
       guard !hasCounted, edge == nil else { return answer(requester, nil, shard) }
       // A new leader knows which messages the workers have only when their edges have reported.
       answer(requester, shard.isSettled ? .notInProgress : .electing, shard)
     case (.reopen(let offset), _):
       guard reopening.insert(name).inserted else { return answer(requester, .overloaded, shard) }
-      shard.propose(.reopen(name, offset)) { [self] result in
+      shard.propose(.markUndone(name, offset)) { [self] result in
         reopening.remove(name)
         if result.refusal == nil, let index = groups.index(of: name) { groups[index].assignments.reopen(offset) }
         answer(requester, result.refusal, shard)
@@ -130,8 +135,7 @@ public final class GroupFeature: ShardFeature {
       resets.append((name, cursor, requester))
       runResets(shard)
     case (.create(let cursor), _): create(name, after: cursor, requester, shard)
-    case (.changeLease(let offset, let attempt, let change), _):
-      answer(requester, changeLease(of: offset, in: name, attempt: attempt, change, shard), shard)
+    case (.changeLeases(let jobs, let change), _): changeLeases(of: jobs, in: name, change, requester, shard)
     case (.dismiss(let worker), _):
       guard shard.isSettled else { return answer(requester, .electing, shard) }
       for holder in groups.index(of: name).map({ groups[$0].assignments.edges }) ?? [] {
@@ -150,23 +154,39 @@ public final class GroupFeature: ShardFeature {
     }
   }
 
-  /// Returns the refusal, or nil.
-  private func changeLease(of offset: Offset, in name: GroupName, attempt: Int, _ change: LeaseChange, _ shard: Shard)
-    -> ShardError?
-  {
+  private func context(of index: Int, _ shard: Shard) -> GroupAssignments.Context {
+    GroupAssignments.Context(
+      now: shard.now, progress: shard.table[groups[index].group],
+      inherited: groups[index].isNew ? .zero : inherited ?? shard.log.committed)
+  }
+
+  private func changeLeases(
+    of jobs: [JobAttempt], in name: GroupName, _ change: LeaseChange, _ requester: Requester, _ shard: Shard
+  ) {
     // A new leader must hear of a running job before it assigns any. But it can pass on that a message was given back
     // only when it knows which edge has that message.
     let isReady = if case .extend = change { shard.meets(.upToDate) } else { shard.meets(.upToDate) && shard.isSettled }
-    guard isReady else { return .electing }
-    guard let progress = shard.table[name] else { return .noSuchGroup }
+    guard isReady else { return answer(requester, .electing, shard) }
+    guard shard.table[name] != nil else { return answer(requester, .noSuchGroup, shard) }
     let index = groups.entry(name)
-    let inherited = groups[index].isNew ? .zero : inherited ?? shard.log.committed
-    let result = groups[index].assignments.changeLease(
-      of: offset, attempt: attempt, change, at: shard.now, progress, inherited: inherited)
-    if case .success(let edge?) = result {
-      shard.push(GroupPush.leaseChanged(name, offset, attempt: attempt, change), to: edge)
+    let context = context(of: index, shard)
+    let verdict = groups[index].assignments.changeLeases(of: jobs, change, context)
+    for (edge, jobs) in verdict.affected { shard.push(GroupPush.leasesChanged(name, jobs, change), to: edge) }
+    shard.reply(to: requester, .success(GroupAnswer(lost: verdict.lost)))
+  }
+
+  private func fetch(_ offset: Offset, of name: GroupName, _ requester: Requester, _ shard: Shard) {
+    guard offset > .zero, offset <= shard.log.committed else { return answer(requester, .notInProgress, shard) }
+    shard.read([name.filter], after: Offset(offset.value - 1), maximumBytes: 1) { result in
+      let answer = result.flatMap { page -> Result<GroupAnswer, ShardError> in
+        guard page.upTo >= offset else { return .failure(.overloaded) }
+        let record = page.pieces.first {
+          $0.withUnsafeBytes { RecordSequence(trusting: $0).contains { $0.offset == offset } }
+        }
+        return .success(GroupAnswer(record: record ?? Bytes()))
+      }
+      shard.reply(to: requester, answer)
     }
-    return result.refusal
   }
 
   private func join(
@@ -174,7 +194,10 @@ public final class GroupFeature: ShardFeature {
   ) {
     let progress = shard.table[name]
     // An edge without members only reports the messages that its clients still have.
-    guard membership.members > 0 || progress != nil else { return answer(requester, nil, shard) }
+    guard membership.members > 0 || progress != nil else {
+      let lost = membership.leases.map { LostJob($0.job, .notInProgress) }
+      return shard.reply(to: requester, .success(GroupAnswer(lost: lost)))
+    }
     var membership = membership
     // The acknowledgement of a worker can have reached this leader before the edge that has the message.
     if let progress, membership.holding.contains(where: progress.isDone) {
@@ -184,13 +207,16 @@ public final class GroupFeature: ShardFeature {
     let index = groups.entry(name)
     let isKnown = groups[index].isStarted && groups[index].assignments.contains(edge)
     if progress == nil, shard.meets(.upToDate) { groups[index].isNew = true }
-    groups[index].assignments.join(edge, membership)
+    let context = context(of: index, shard)
+    let verdict = groups[index].assignments.join(edge, membership, context)
+    for (edge, jobs) in verdict.affected { shard.push(GroupPush.leasesChanged(name, jobs, .release), to: edge) }
+    let joined = GroupAnswer(lost: verdict.lost)
     if membership.members > 0 { answerLeaving(index, shard) }
-    if isKnown || membership.members == 0 { return answer(requester, nil, shard) }
+    if isKnown || membership.members == 0 { return shard.reply(to: requester, .success(joined)) }
     // A stored group must go on under a new leader, also if its disk is nearly full.
     shard.propose(.open(name), for: progress == nil ? .client : .removal, by: requester) { [self] result in
       finishJoining(name, at: edge, isAccepted: result.refusal == nil, shard)
-      answer(requester, result.refusal, shard)
+      shard.reply(to: requester, result.map { joined })
     }
   }
 
@@ -232,6 +258,8 @@ public final class GroupFeature: ShardFeature {
       shard.push(GroupPush.finished(progress.group, finished), to: edge)
     }
     groups[index].acknowledging.append(requester)
+    groups[index].isAcknowledgementAwaited = true
+    appendAwaitedAcknowledgements(index, shard)
   }
 
   private func answer(_ requester: Requester, _ refusal: ShardError?, _ shard: Shard) {
@@ -252,7 +280,7 @@ public final class GroupFeature: ShardFeature {
       if let progress = shard.table[name], isAccepted {
         if !groups[index].isStarted { groups[index].begin(progress) }
       } else {
-        groups[index].assignments.remove(edge)
+        groups[index].assignments.remove(edge, at: shard.now)
         // The group was refused, so nothing is stored about it.
         if groups[index].isEmpty { groups.remove(name) }
       }
@@ -265,74 +293,56 @@ public final class GroupFeature: ShardFeature {
   private func distribute(_ shard: Shard) {
     guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
     guard shard.isSettled else { return }
-    let table = shard.table
-    let committed = shard.log.committed
-    let first = groups.beginTurn(with: shard.memory)
+    let first = groups.beginTurn(with: shard.memory, shard.table, at: shard.now, committed: shard.log.committed)
     for step in groups.entries.indices {
-      let index = (first + step) % groups.entries.count
-      groups[index].assignments.endReservations(at: shard.now)
-      readToOvertake(index, table, shard)
-      sendAssigned(index, table, shard)
-      readNextPage(index, committed: committed, shard)
+      serve((first + step) % groups.entries.count, shard)
     }
   }
 
-  private func readNextPage(_ index: Int, committed: Offset, _ shard: Shard) {
-    guard let number = groups.beginRead(index, committed: committed) else { return }
-    let name = groups[index].group
-    let start = groups[index].assignments.position
-    let known = max(groups[index].known, shard.table[name]?.known ?? .zero)
-    shard.read([name.filter], after: start, known: known, maximumBytes: GroupCoordinator.pageBytes) {
-      [self] result in
-      // A page that could not be read is read again in the next turn.
-      guard let index = groups.finishRead(number, of: name), case .success(let page) = result else { return }
-      groups.store(page, index)
-      sendAssigned(index, shard.table, shard)
-      if groups[index].assignments.position != start { readNextPage(index, committed: shard.log.committed, shard) }
-    }
-  }
-
-  private func readToOvertake(_ index: Int, _ table: GroupTable, _ shard: Shard) {
-    guard groups[index].assignments.overtaking.hasFailures, let progress = table[groups[index].group],
-      groups[index].assignments.updateContacts(shard.contact)
-    else { return }
-    let (name, committed) = (progress.group, shard.log.committed)
-    guard let (number, start) = groups.beginReadToOvertake(index, progress, committed: committed) else { return }
-    let known = max(groups[index].known, progress.known)
-    shard.read([name.filter], after: start, known: known, maximumBytes: GroupCoordinator.pageBytes) { [self] result in
-      guard let index = groups.finishReadToOvertake(number, of: name), let progress = shard.table[name] else { return }
-      // No message may overtake the notice of a gap, which the first scan sends.
-      guard case .success(let page) = result, page.gap == nil else { return groups[index].assignments.endOvertaking() }
-      // The scan goes back if a message is returned meanwhile.
-      guard groups[index].assignments.overtaking.position == start,
-        groups[index].assignments.updateContacts(shard.contact)
-      else { return }
-      for (edge, pieces) in groups[index].overtake(with: page, of: shard.contents, progress, committed: committed) {
-        shard.push(GroupPush.assigned(name, gap: nil), pieces: pieces, to: edge)
+  private func serve(_ index: Int, _ shard: Shard) {
+    guard groups[index].isStarted, let progress = shard.table[groups[index].group] else { return }
+    sendAssigned(index, progress, shard)
+    var hasSkippedRead = false
+    for kind in GroupScan.Kind.allCases {
+      guard let start = groups[index].scheduler.nextRead(kind, progress, committed: shard.log.committed) else {
+        continue
       }
-      if groups[index].assignments.overtaking.position != start { readToOvertake(index, shard.table, shard) }
-      sendAssigned(index, shard.table, shard)
-      readNextPage(index, committed: shard.log.committed, shard)
+      if groups.beginRead(kind, of: index, after: start) {
+        read(kind, of: index, after: start, progress, shard)
+      } else {
+        hasSkippedRead = true
+      }
+    }
+    if hasSkippedRead { sendAssigned(index, progress, shard) }
+  }
+
+  private func read(
+    _ kind: GroupScan.Kind, of index: Int, after start: Offset, _ progress: GroupProgress, _ shard: Shard
+  ) {
+    let (name, number) = (progress.group, groups[index].number)
+    // Jobs that are read again may have expired since, and that gap has not been reported.
+    let known = max(kind == .again ? .zero : groups[index].known, progress.known)
+    shard.read([name.filter], after: start, known: known, maximumBytes: GroupCoordinator.pageBytes) { [self] result in
+      guard let index = groups.index(of: name), groups[index].number == number else { return }
+      let page = try? result.get()
+      // Without progress, the page is read again in the next turn.
+      if groups.finishRead(kind, of: index, after: start, page), let page, page.upTo > start { serve(index, shard) }
     }
   }
 
-  private func sendAssigned(_ index: Int, _ table: GroupTable, _ shard: Shard) {
-    guard groups[index].isStarted, let progress = table[groups[index].group] else { return }
+  private func sendAssigned(_ index: Int, _ progress: GroupProgress, _ shard: Shard) {
     guard groups[index].assignments.updateContacts(shard.contact) else { return }
-    var given = groups[index].assignMessages(of: shard.contents) { progress.isDone($0) }
-    var gap = groups[index].gap
-    if gap != nil, given.isEmpty,
-      let holder = groups[index].assignments.edges.first(where: { $0.members > 0 && $0.isAttached })
-    {
-      given.append((holder.edge, []))
+    var given = groups[index].scheduler.assign(progress, committed: shard.log.committed) { record in
+      record.withUnsafeBytes { shard.contents.isDeleted(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)) }
     }
-    if !given.isEmpty { groups[index].gap = nil }
-    for (edge, pieces) in given {
+    if groups[index].gap != nil, given.isEmpty, let edge = groups[index].edgeWithMembers { given.append((edge, [])) }
+    for (edge, deliveries) in given {
       groups.lastServed = index
-      let push = GroupPush.assigned(
-        progress.group, gap: gap.take(), failures: groups[index].assignments.failures(at: edge),
-        retried: groups[index].assignments.retried(at: edge))
-      shard.push(push, pieces: pieces, to: edge)
+      let repeats = deliveries.lazy.map(\.job).filter { $0.attempt > 1 }.map {
+        RepeatedJob(JobAttempt($0.offset, $0.attempt), isSuspect: $0.isSuspect)
+      }
+      let push = GroupPush.assigned(progress.group, gap: groups[index].gap.take(), repeats: Array(repeats))
+      shard.push(push, pieces: deliveries.map(\.record), to: edge)
     }
   }
 
@@ -349,6 +359,14 @@ public final class GroupFeature: ShardFeature {
     }
   }
 
+  /// A worker sends its next acknowledgements when it has the answer to its last ones, so these do not wait for the
+  /// tick. Those that arrive while a command is being stored share the next one.
+  private func appendAwaitedAcknowledgements(_ index: Int, _ shard: Shard) {
+    guard groups[index].isAcknowledgementAwaited, groups[index].acknowledgementsInFlight == 0, shard.meets(.appending)
+    else { return }
+    appendAcknowledgements(index, shard)
+  }
+
   /// Writes the acknowledgements of one group to the log. Without space, they wait for the next tick. Returns the
   /// number of ranges.
   @discardableResult private func appendAcknowledgements(_ index: Int, _ shard: Shard) -> Int {
@@ -358,10 +376,19 @@ public final class GroupFeature: ShardFeature {
     let ranges = groups[index].assignments.removeDone(cursor: progress.cursor)
     // If some acknowledgements did not fit into the command, all requests wait for the next one.
     let requesters = groups[index].assignments.acknowledged.isEmpty ? groups[index].removeAcknowledging() : []
-    if ranges.isEmpty {
+    if groups[index].acknowledging.isEmpty { groups[index].isAcknowledgementAwaited = false }
+    guard !ranges.isEmpty else {
       for requester in requesters { answer(requester, nil, shard) }
-    } else {
-      propose(.acknowledge(progress.group, ranges), for: .upkeep, answering: requesters, shard)
+      return 0
+    }
+    let (name, number) = (progress.group, groups[index].number)
+    groups[index].acknowledgementsInFlight += 1
+    shard.propose(.markDone(name, ranges), for: .upkeep) { [self] result in
+      if let index = groups.index(of: name), groups[index].number == number {
+        groups[index].acknowledgementsInFlight -= 1
+        appendAwaitedAcknowledgements(index, shard)
+      }
+      for requester in requesters { answer(requester, result.refusal, shard) }
     }
     return ranges.count
   }
@@ -392,19 +419,25 @@ public final class GroupFeature: ShardFeature {
   private func maintain(_ shard: Shard) {
     guard shard.isSettled, shard.meets(.appending) else { return }
     let wall = shard.time
+    for entry in groups.entries where entry.assignments.isFull {
+      guard let edge = entry.edgeWithMembers else { continue }
+      shard.push(GroupPush.limitReached(entry.group, jobs: entry.assignments.jobLimit), to: edge)
+    }
     for entry in groups.entries where entry.isStarted && shard.mayPropose {
       guard let progress = shard.table[entry.group], !reopening.contains(entry.group) else { continue }
       if let range = entry.assignments.idleRange(cursor: progress.cursor),
         progress.cursor < shard.log.expired || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
       {
-        shard.propose(.acknowledge(entry.group, [range]), for: .upkeep)
+        shard.propose(.markDone(entry.group, [range]), for: .upkeep)
       } else if entry.assignments.members > 0,
         wall.milliseconds - progress.updated.milliseconds >= GroupLimits.idleMilliseconds / 7
       {
         shard.propose(.open(entry.group), for: .upkeep)
       }
     }
-    for progress in shard.table.all where shard.mayPropose {
+    let stored = shard.table.all
+    groups.countRangesWithoutEntry(of: stored)
+    for progress in stored where shard.mayPropose {
       guard groups.hasEnded(progress, members: members(of: progress.group), at: shard.now) else { continue }
       groups.remove(progress.group)
       shard.propose(.close(progress.group), for: .upkeep)
@@ -427,6 +460,8 @@ public final class GroupFeature: ShardFeature {
 }
 
 extension GroupCoordinator.Entry {
+  fileprivate var edgeWithMembers: EdgeIdentity? { assignments.edges.first { $0.members > 0 && $0.isAttached }?.edge }
+
   fileprivate mutating func begin(_ progress: GroupProgress) {
     assignments.begin(after: progress.cursor)
     owner = progress.quotaOwner

@@ -2,17 +2,23 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// The bytes that the groups of one shard have read and not finished, by owner.
+/// The memory of the groups of one shard, by owner: the messages that they have read, and their unfinished jobs.
 ///
 /// Each group has its own copy of a message, so a limit for each group does not bound a client with many groups.
 struct GroupMemory {
   /// A group whose worker hangs keeps `creditBytes`. The other groups of its owner must still have room.
   private static let smallestShare = 4 * GroupLimits.creditBytes
+  /// What an unfinished job takes in `GroupJobs`, and in the done ranges.
+  static let bytesPerJob = 128
 
   private let capacity: Int
   private var total = 0
   /// For lookups only.
   private var held: [Owner: Int] = [:]
+  /// Jobs have a share of their own, of the same size. Otherwise, the jobs that wait for a retry would leave no room
+  /// to read them.
+  private var totalJobs = 0
+  private var jobs: [Owner: Int] = [:]
 
   init(_ memory: ShardMemory) { capacity = max(2 * Self.smallestShare, memory.queue) }
 
@@ -20,6 +26,19 @@ struct GroupMemory {
     guard bytes != 0 else { return }
     total += bytes
     held[owner, default: 0] += bytes
+  }
+
+  mutating func add(jobs count: Int, for owner: Owner) {
+    guard count != 0 else { return }
+    totalJobs += count
+    jobs[owner, default: 0] += count
+  }
+
+  /// How many unfinished jobs a group may have that has `count` now. Whatever the other groups hold, it can keep one
+  /// worker busy.
+  func jobLimit(ofGroupWith count: Int, of owner: Owner) -> Int {
+    let room = min(share(of: owner) / Self.bytesPerJob - (jobs[owner] ?? 0), capacity / Self.bytesPerJob - totalJobs)
+    return min(max(GroupLimits.memberCredit, count + room), GroupLimits.unfinished)
   }
 
   /// Whether the owner can have another page.
@@ -35,8 +54,8 @@ struct GroupMemory {
     return own < share(of: owner) && total < capacity
   }
 
-  /// Whether half of the capacity, or of the owner's share, is used. A group then reads only when it holds nothing, so
-  /// that busy groups do not read ahead into the room that others need for their first page.
+  /// Whether half of the capacity, or of the owner's share, is used. A group then reads only when its edges hold nothing,
+  /// so that busy groups do not read ahead into the room that others need for their first page.
   func isNearlyFull(for owner: Owner) -> Bool { 2 * total >= capacity || 2 * (held[owner] ?? 0) >= share(of: owner) }
 
   private func share(of owner: Owner) -> Int {

@@ -20,16 +20,26 @@ public enum GroupLimits {
   public static let nameBytes = Owner.prefixLength + chosenNameBytes
   /// Groups in one shard.
   public static let perShard = 1000
-  /// Messages of one group and shard that are assigned to one edge, and their size. One message may exceed the size.
-  public static let credit = 256
+  /// Messages of one group and shard that are assigned to one event loop of an edge.
+  public static let credit = 4096
+  /// The highest `limit` of a worker. Also how many messages all MQTT members at one event loop have together.
+  public static let memberCredit = 256
+  /// The size of the messages of one group and shard that one event loop holds. One message may exceed it. A message
+  /// that a worker has received does not count, because the edge keeps no copy.
   public static let creditBytes = 1 << 20
-  /// Messages of one group and shard that are assigned to any edge, or wait to be assigned again. At this limit no
-  /// newer messages are assigned.
-  public static let pending = 1024
-  /// The maximum number of done ranges after a group's cursor in one shard. An unfinished message lies between any two
-  /// ranges, so there are more than `pending` only if edges bring a new leader more messages than it would assign
-  /// itself.
-  public static let doneRanges = 4096
+  /// Jobs of one group and shard that run, or wait for a retry. At this limit, the group begins no new jobs.
+  public static let unfinished = 25_000
+  /// The further jobs that can be begun or finished out of the order of the log: because they overtake, or because an
+  /// earlier leader has assigned them.
+  static let outOfOrder = 3072
+  /// The maximum number of done ranges after a group's cursor in one shard. An unfinished job lies between any two
+  /// ranges. The limit is more than twice `unfinished`, because a new leader can add ranges before it has reached those
+  /// of its predecessor.
+  public static let doneRanges = 65_536
+  /// The limit under which release 0.6.0 wrote its commands. They must have the same outcome when they are replayed.
+  public static let doneRangesOfFirstFormat = 4096
+  /// Done ranges in one command.
+  public static let rangesPerCommand = 4096
   /// Finished messages of one group and shard that moved from one edge to another. The newest ones are remembered, up
   /// to this number.
   public static let reassigned = 4096
@@ -47,6 +57,8 @@ public enum GroupLimits {
   public static let attempts = 1000
   /// The longest `ackWait`, and the longest delay before a retry, in seconds.
   public static let waitSeconds = 12 * 3600
+  /// When a worker's connection or edge ends, the worker has at least this long to name its jobs at another edge.
+  public static let reconnectTime = TimeSpan.seconds(2)
   /// The size of the ID that a worker chooses for itself.
   public static let workerIDBytes = 128
   /// A group ends with its last session if all its sessions end with their connections. If a node with all the members
@@ -56,4 +68,12 @@ public enum GroupLimits {
   public static let idleMilliseconds: Int64 = 7 * 24 * 3600 * 1000
   /// For how many seconds a group that has had a `GroupWorker` remains without members.
   public static let workerExpiry = UInt32(idleMilliseconds / 1000)
+}
+
+extension GroupName: CustomStringConvertible {
+  /// For example: 'mail' of user:shop on orders/#
+  public var description: String {
+    let owner = Owner(of: name)
+    return "'\(Owner.unqualify(name).text)'\(owner.isImplicit ? "" : " of \(owner)") on \(filter)"
+  }
 }

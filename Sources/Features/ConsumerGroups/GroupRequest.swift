@@ -7,6 +7,8 @@ public import Core
 ///       ── acknowledge(offsets) ────▶ log        the messages are permanently done
 ///       ── release(offsets) ────────▶            the messages are assigned to other members
 ///       ── countFailure(offsets) ───▶            these deliveries to workers have failed; the next push says how often
+///       ── delivered(offsets) ──────▶            workers have these messages, and the edge keeps no copy
+///       ── fetch(offset) ───────────▶            the answer has the message, for the dead-letter queue
 ///       ── claim(session, offsets) ─▶            a session will deliver these messages, unless another member has received them
 ///       ── extendExpiry(seconds) ───▶ log        a session in the group outlives its connections
 ///       ── leave ───────────────────▶            the group keeps its progress, but ends if the last member left permanently
@@ -15,7 +17,7 @@ public import Core
 ///            ── reset(offset) ──────▶ log        the group continues after the offset, unless it has members
 ///            ── reopen(offset) ─────▶ log        a message that was done is assigned again
 ///            ── create(offset) ─────▶ log        the group begins after the offset, unless it exists
-///            ── changeLease ────────▶            a worker extends or gives back; the edge that has the message gets a push
+///            ── changeLeases ───────▶            a worker extends or gives back; the edge that has the message gets a push
 ///            ── dismiss(worker) ────▶            all edges get a push, and the one that has this worker ends its stream
 /// ```
 public enum GroupOperation: Sendable {
@@ -36,16 +38,63 @@ public enum GroupOperation: Sendable {
   case delete
   case reset(Offset)
   /// Counts a failed delivery. The edge sends it before releasing the messages. The counts are only in the leader's
-  /// memory, so a new leader starts again at 0.
+  /// memory, so a new leader knows only those of the running jobs.
   ///
   /// The edge also sends it before dead-lettering a message for a worker. It then fails with `notInProgress` unless the
   /// message was delivered and is not done.
   case countFailure([Offset])
   case reopen(Offset)
   case create(after: Offset)
-  /// Fails with `notInProgress` or `attemptIsOver`.
-  case changeLease(Offset, attempt: Int, LeaseChange)
+  /// The answer names the jobs whose attempts are over. The other leases change.
+  case changeLeases([JobAttempt], LeaseChange)
   case dismiss(worker: String)
+  case delivered([Offset])
+  case fetch(Offset)
+}
+
+/// One delivery of a message. A request about an earlier delivery must not affect a later one.
+public struct JobAttempt: Sendable, Hashable {
+  public let offset: Offset
+  public let attempt: Int
+
+  public init(_ offset: Offset, _ attempt: Int) {
+    self.offset = offset
+    self.attempt = attempt
+  }
+}
+
+/// A job that a worker has named, and that is not the worker's.
+public struct LostJob: Sendable, Hashable {
+  /// The raw values are the API's.
+  public enum Reason: String, Sendable, CaseIterable {
+    /// The group has finished the job, or has never delivered it.
+    case notInProgress = "not-in-progress"
+    /// The job was given back, or was delivered again.
+    case attemptOver = "attempt-over"
+  }
+
+  public let job: JobAttempt
+  public let reason: Reason
+
+  public init(_ job: JobAttempt, _ reason: Reason) {
+    self.job = job
+    self.reason = reason
+  }
+}
+
+/// A job that a worker at an edge has.
+public struct LeaseReport: Sendable, Equatable {
+  public let job: JobAttempt
+  /// The rest of the worker's extension, if there is one.
+  public let keptFor: TimeSpan?
+  /// The worker has named the job when it joined, and no leader has confirmed that yet.
+  public let isClaim: Bool
+
+  public init(_ job: JobAttempt, keptFor: TimeSpan? = nil, isClaim: Bool = false) {
+    self.job = job
+    self.keptFor = keptFor
+    self.isClaim = isClaim
+  }
 }
 
 /// What a worker does with a message that it has not finished.
@@ -65,8 +114,11 @@ public struct GroupMembership: Sendable, Equatable {
   public var credit: Int
   /// Messages that clients still have from an earlier attachment. The leader must not assign them to others.
   public var holding: [Offset]
+  /// The same for workers, whose attempts count. The answer names those that are over.
+  public var leases: [LeaseReport]
 
-  public init(members: Int, credit: Int, holding: [Offset] = []) {
+  public init(members: Int, credit: Int, holding: [Offset] = [], leases: [LeaseReport] = []) {
+    self.leases = leases
     self.members = members
     self.credit = credit
     self.holding = holding

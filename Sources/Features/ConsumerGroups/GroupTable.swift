@@ -44,7 +44,7 @@ public struct GroupClaim: Sendable, Hashable {
 public enum GroupCommand: Sendable, Hashable {
   /// Creates the group, starting after this entry, if it does not exist.
   case open(GroupName)
-  /// Marks messages of the group as done. The ranges must be in order.
+  /// Written by release 0.6.0: `markDone` with a lower limit.
   case acknowledge(GroupName, [OffsetRange])
   /// Assigns messages to the session that will receive them with QoS 2. Refused if another session has received one of
   /// them.
@@ -54,10 +54,14 @@ public enum GroupCommand: Sendable, Hashable {
   case extendExpiry(GroupName, seconds: UInt32)
   /// Everything up to the offset is done, and nothing after it.
   case reset(GroupName, Offset)
-  /// The message at the offset is no longer done.
+  /// Written by release 0.6.0: `markUndone` with a lower limit.
   case reopen(GroupName, Offset)
   /// Creates the group, starting after the offset, if it does not exist.
   case create(GroupName, after: Offset)
+  /// Marks messages of the group as done. The ranges must be in order.
+  case markDone(GroupName, [OffsetRange])
+  /// The message at the offset is no longer done.
+  case markUndone(GroupName, Offset)
 }
 
 /// The groups of one shard.
@@ -88,13 +92,14 @@ public struct GroupTable: RowTable {
           group: group, cursor: min(cursor, offset), created: time, updated: time, known: offset,
           anonymousAccount: rows.anonymousAccount)
       ).map { _ in }
+    case .markDone(let group, let ranges): return markDone(ranges, of: group, at: time, limit: GroupLimits.doneRanges)
     case .acknowledge(let group, let ranges):
-      if rows.update(group, { $0.markDone(ranges, at: time) }) == false { return .failure(.overloaded) }
+      return markDone(ranges, of: group, at: time, limit: GroupLimits.doneRangesOfFirstFormat)
     case .claim(let group, let session, let offsets):
       if rows.update(group, { $0.claim(offsets, by: session) }) == false { return .failure(.claimedByOther) }
+    case .markUndone(let group, let offset): return markUndone(offset, of: group, limit: GroupLimits.doneRanges)
     case .reopen(let group, let offset):
-      guard let fits = rows.update(group, { $0.reopen(offset) }) else { return .failure(.noSuchGroup) }
-      if !fits { return .failure(.overloaded) }
+      return markUndone(offset, of: group, limit: GroupLimits.doneRangesOfFirstFormat)
     case .close(let group): rows.remove(group)
     case .extendExpiry(let group, let seconds): rows.update(group) { $0.expiry = max($0.expiry, seconds) }
     case .reset(let group, let cursor):
@@ -105,6 +110,17 @@ public struct GroupTable: RowTable {
       }
     }
     return .success(())
+  }
+
+  private mutating func markDone(_ ranges: [OffsetRange], of group: GroupName, at time: WallTime, limit: Int)
+    -> Result<Void, ShardError>
+  {
+    rows.update(group) { $0.markDone(ranges, at: time, limit: limit) } == false ? .failure(.overloaded) : .success(())
+  }
+
+  private mutating func markUndone(_ offset: Offset, of group: GroupName, limit: Int) -> Result<Void, ShardError> {
+    guard let fits = rows.update(group, { $0.markUndone(offset, limit: limit) }) else { return .failure(.noSuchGroup) }
+    return fits ? .success(()) : .failure(.overloaded)
   }
 
   /// Both halves can keep a group. Each finds only its own messages in the shared history, and passes over the others.
@@ -145,33 +161,38 @@ extension GroupProgress: Row {
     return true
   }
 
-  /// Returns false and changes nothing if the result could exceed `GroupLimits.doneRanges`. O(ranges).
-  fileprivate mutating func reopen(_ offset: Offset) -> Bool {
+  /// Returns false and changes nothing if the result could have more than `limit` ranges. O(ranges).
+  fileprivate mutating func markUndone(_ offset: Offset, limit: Int) -> Bool {
     guard offset > .zero, isDone(offset) else { return true }
-    guard doneRanges.count < GroupLimits.doneRanges else { return false }
+    guard doneRanges.count < limit else { return false }
     let before = Offset(offset.value - 1)
     if offset <= cursor {
       doneRanges.insert(OffsetRange(first: offset, last: cursor), at: 0)
       cursor = before
     }
-    doneRanges = doneRanges.flatMap { range -> [OffsetRange] in
-      guard range.first <= offset, offset <= range.last else { return [range] }
-      return (range.first < offset ? [OffsetRange(first: range.first, last: before)] : [])
-        + (offset < range.last ? [OffsetRange(first: offset.next, last: range.last)] : [])
-    }
+    let index = doneRanges.lowerBound { $0.last < offset }
+    let range = doneRanges[index]
+    doneRanges.replaceSubrange(
+      index...index,
+      with: (range.first < offset ? [OffsetRange(first: range.first, last: before)] : [])
+        + (offset < range.last ? [OffsetRange(first: offset.next, last: range.last)] : []))
     return true
   }
 
-  /// Marks ranges as done. Returns false and changes nothing if the result exceeds `GroupLimits.doneRanges`. O(ranges).
-  fileprivate mutating func markDone(_ ranges: [OffsetRange], at time: WallTime) -> Bool {
+  /// Marks ranges as done. Returns false and changes nothing if the result has more than `limit` ranges.
+  ///
+  /// Only the old ranges that lie among the new ones are merged. So the acknowledgement of a new job does not pay for
+  /// the thousands of ranges between older jobs that wait for a retry.
+  fileprivate mutating func markDone(_ ranges: [OffsetRange], at time: WallTime, limit: Int) -> Bool {
+    let start = ranges.first.map { lowest in doneRanges.lowerBound { $0.last.next < lowest.first } } ?? 0
+    let end = ranges.last.map { highest in doneRanges.lowerBound { $0.first <= highest.last.next } } ?? 0
     var merged: [OffsetRange] = []
-    merged.reserveCapacity(doneRanges.count + ranges.count)
-    var old = 0
+    var old = start
     var new = 0
     var reached = cursor
-    while old < doneRanges.count || new < ranges.count {
+    while old < end || new < ranges.count {
       let next: OffsetRange
-      if new == ranges.count || (old < doneRanges.count && doneRanges[old].first <= ranges[new].first) {
+      if new == ranges.count || (old < end && doneRanges[old].first <= ranges[new].first) {
         next = doneRanges[old]
         old += 1
       } else {
@@ -186,9 +207,9 @@ extension GroupProgress: Row {
         merged.append(next)
       }
     }
-    guard merged.count <= GroupLimits.doneRanges else { return false }
+    guard doneRanges.count - (end - start) + merged.count <= limit else { return false }
     cursor = reached
-    doneRanges = merged
+    doneRanges.replaceSubrange(start..<end, with: merged)
     updated = time
     return true
   }

@@ -3,14 +3,14 @@ internal import ShardAPI
 
 /// Lets the messages of other publishers overtake those of a publisher whose messages fail.
 ///
-/// A bad message keeps a worker busy for all its attempts. In the order of the log, thousands of them would stop a
-/// group for hours. So their publisher is deprioritized: a second scan runs ahead of the first, and assigns only the
-/// messages of other publishers. The first scan gets the places that the second scan leaves, and skips the messages
-/// that the second scan has assigned.
+/// A bad message can keep a worker busy for all its attempts. In the order of the log, thousands of them would stop a
+/// group for hours. So their publisher is deprioritized: a second scan runs ahead of the scan for new jobs, and assigns
+/// only the messages of other publishers. The first scan gets the places that the second one leaves, which is all of
+/// them while the second one searches.
 ///
 /// ```
 ///   cursor ········ scanned ························ position ········ committed
-///                           done, assigned, or of a
+///                           done, begun, or of a
 ///                           deprioritized publisher
 /// ```
 ///
@@ -22,22 +22,11 @@ struct Overtaking {
   /// After this many messages in a row, the first scan gets a place, so that a group that always has a backlog starves
   /// no publisher.
   static let maximumInRow = 256
-  /// Each message that is passed over can add a range to the group's progress. The first scan needs the rest.
-  static let maximumRanges = GroupLimits.doneRanges - GroupLimits.pending
-
-  enum State {
-    /// It has found nothing to assign.
-    case idle
-    case reading
-    /// It has found a message, and no edge accepts one.
-    case waiting
-  }
 
   /// For lookups only.
   private var failures: [UInt64: Int] = [:]
   /// Whether any publisher is deprioritized.
   private(set) var isActive = false
-  var state = State.idle
   private(set) var position = Offset.zero
   /// No message between this offset and `position` matches the filter.
   private(set) var lastMessage = Offset.zero
@@ -50,19 +39,15 @@ struct Overtaking {
   }
 
   var hasFailures: Bool { !failures.isEmpty }
-  /// Whether the first scan must leave the free places to this one.
-  var hasPrecedence: Bool { state != .idle && assignedInRow < Self.maximumInRow }
 
   func isDeprioritized(_ publisher: UInt64?) -> Bool {
     publisher.flatMap { failures[$0] } ?? 0 >= Self.failuresToDeprioritize
   }
 
-  mutating func countFailure(of publisher: UInt64) {
-    guard failures[publisher] != nil || failures.count < Self.maximumPublishers else { return }
+  mutating func countFailure(of publisher: UInt64?) {
+    guard let publisher, failures[publisher] != nil || failures.count < Self.maximumPublishers else { return }
     failures[publisher, default: 0] += 1
-    guard !isActive, isDeprioritized(publisher) else { return }
-    isActive = true
-    state = .reading
+    if isDeprioritized(publisher) { isActive = true }
   }
 
   /// Continues after this offset, which can be a message.

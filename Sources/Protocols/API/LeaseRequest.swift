@@ -1,4 +1,4 @@
-public import Core
+internal import Core
 public import EdgeKit
 public import JSON
 public import ConsumerGroups
@@ -18,24 +18,14 @@ public struct LeaseRequest {
     }
   }
 
-  public let position: Position
-  public let attempt: Int
+  public let job: JobName
   public let change: LeaseChange
 
   /// Unknown members are refused, because a misspelt `delay` must not cause a retry at once. `envelope` names the
   /// members that belong to the transport.
   public init(_ action: Action, _ json: JSONValue, envelope: [String] = [], at edge: EdgeContext) throws(Problem) {
-    let known = ["position", "attempt"] + action.members
-    if let unknown = json.object?.members.first(where: { !(known + envelope).contains($0.name) }) {
-      throw Problem(
-        .badRequest,
-        "Unknown member '\(unknown.name.prefix(64))'. '\(action.rawValue)' takes \(known.joined(separator: ", ")).")
-    }
-    guard let position = json["position"]?.string.flatMap({ edge.position($0) }) else {
-      throw Problem(.badRequest, "Name the message with the 'position' of its event, such as \"3.17\".")
-    }
-    self.position = position
-    attempt = try Self.attempt(json["attempt"])
+    try Self.refuseMembers(of: json, besides: ["position", "attempt"] + action.members, envelope, action)
+    job = try Self.job(json, at: edge)
     switch action {
     case .extend: change = .extend(try Self.ackWait(seconds: json["ackWait"]?.integer))
     case .retry:
@@ -43,6 +33,51 @@ public struct LeaseRequest {
       change = .retry(after: try Self.delay(json["delay"]), reason: reason)
     case .release: change = .release
     }
+  }
+
+  /// Reads `{"jobs":[{"position":"3.17","attempt":1},…],"ackWait":30}`.
+  static func extensions(_ json: JSONValue, at edge: EdgeContext) throws(Problem) -> (jobs: [JobName], time: TimeSpan) {
+    try refuseMembers(of: json, besides: ["jobs", "ackWait"], [], .extend)
+    guard let items = json["jobs"]?.array, (1...GroupLimits.offsets).contains(items.count) else {
+      throw Problem(
+        .badRequest, "'jobs' must be an array of 1 to \(GroupLimits.offsets) objects with 'position' and 'attempt'.")
+    }
+    var jobs: [JobName] = []
+    for item in items { jobs.append(try job(item, at: edge)) }
+    return (jobs, try ackWait(seconds: json["ackWait"]?.integer))
+  }
+
+  /// Reads a value of the parameter `holding`, such as `3.17:1:orders/7`.
+  static func heldJob(_ text: String) throws(Problem) -> GroupWorker.HeldJob {
+    // A combining character at the start of the topic must not hide the colon before it.
+    let parts = text.utf8.split(separator: UInt8(ascii: ":"), maxSplits: 2, omittingEmptySubsequences: false).map {
+      String(decoding: $0, as: UTF8.self)
+    }
+    guard parts.count == 3, let position = try? Position(parsing: parts[0][...]), let attempt = Int(parts[1]),
+      (1...GroupLimits.attempts + 1).contains(attempt), let topic = try? Topic(parts[2])
+    else {
+      throw Problem(
+        .badRequest,
+        "holding must be POSITION:ATTEMPT:TOPIC from a job's event, such as 3.17:1:orders/7, but it is '\(text.prefix(64))'."
+      )
+    }
+    return GroupWorker.HeldJob(JobName(position, attempt: attempt), topic: topic)
+  }
+
+  private static func refuseMembers(of json: JSONValue, besides known: [String], _ envelope: [String], _ action: Action)
+    throws(Problem)
+  {
+    guard let unknown = json.object?.members.first(where: { !(known + envelope).contains($0.name) }) else { return }
+    throw Problem(
+      .badRequest,
+      "Unknown member '\(unknown.name.prefix(64))'. '\(action.rawValue)' takes \(known.joined(separator: ", ")).")
+  }
+
+  private static func job(_ json: JSONValue, at edge: EdgeContext) throws(Problem) -> JobName {
+    guard let position = json["position"]?.string.flatMap({ edge.position($0) }) else {
+      throw Problem(.badRequest, "Name the message with the 'position' of its event, such as \"3.17\".")
+    }
+    return JobName(position, attempt: try attempt(json["attempt"]))
   }
 
   static func attempt(_ json: JSONValue?) throws(Problem) -> Int {
@@ -65,5 +100,20 @@ public struct LeaseRequest {
       throw Problem(.badRequest, "delay must be a number of seconds from 0 to \(GroupLimits.waitSeconds).")
     }
     return .milliseconds(Int(seconds * 1000))
+  }
+}
+
+extension JSONBuilder {
+  /// Lists jobs that are not the worker's any more.
+  public mutating func array(_ name: StaticString, lost jobs: [(job: JobName, reason: LostJob.Reason)]) {
+    array(name) { json in
+      for (job, reason) in jobs {
+        json.object { json in
+          json.member("position", job.position.description)
+          json.member("attempt", job.attempt)
+          json.member("reason", reason.rawValue)
+        }
+      }
+    }
   }
 }

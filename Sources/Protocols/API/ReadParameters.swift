@@ -69,6 +69,7 @@ public struct ReadParameters {
   private var ackWait: TimeSpan?
   private var attempts: Int?
   private var workerID: String?
+  private var holding: [GroupWorker.HeldJob] = []
   /// Whether the client has given `limit` and `ack`. Their defaults are different for workers.
   private var hasLimit = false, hasAck = false
 
@@ -84,7 +85,7 @@ public struct ReadParameters {
   /// Whether the value of this parameter can be an array in JSON.
   public static func isList(_ name: String) -> Bool {
     switch name {
-    case "topic", "topics", "added", "grants", "enter", "presence", "notify": true
+    case "topic", "topics", "added", "grants", "enter", "presence", "notify", "holding": true
     default: false
     }
   }
@@ -176,6 +177,11 @@ public struct ReadParameters {
     case "group": group = value
     case "ackWait": ackWait = try LeaseRequest.ackWait(seconds: Int(value))
     case "worker": workerID = try Workers.workerID(value)
+    case "holding":
+      guard holding.count < GroupLimits.memberCredit else {
+        throw Problem(.badRequest, "A worker can hold at most \(GroupLimits.memberCredit) jobs.")
+      }
+      holding.append(try LeaseRequest.heldJob(value))
     case "attempts":
       guard let count = Int(value), (0...GroupLimits.attempts).contains(count) else {
         throw Problem(.badRequest, "attempts must be a number from 1 to \(GroupLimits.attempts), or 0 for no limit.")
@@ -314,9 +320,13 @@ public struct ReadParameters {
       if ackWait != nil { throw Problem(.badRequest, "ackWait requires group=NAME.") }
       if attempts != nil { throw Problem(.badRequest, "attempts requires group=NAME.") }
       if workerID != nil { throw Problem(.badRequest, "worker requires group=NAME.") }
+      if !holding.isEmpty { throw Problem(.badRequest, "holding requires group=NAME.") }
       return nil
     }
     guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
+    if let other = holding.first(where: { !$0.topic.bytes.withUnsafeBytes(filters[0].matches) }) {
+      throw Problem(.badRequest, "holding names the topic '\(other.topic)', which the group's filter does not match.")
+    }
     guard consumer == nil, cursor == nil, lastEventID == nil, last == nil, !retained, !wantsNewest, presence.isEmpty,
       added.isEmpty, notices.isEmpty, !(hasAck && acknowledgesAutomatically)
     else {
@@ -327,7 +337,7 @@ public struct ReadParameters {
     return GroupWorker.Options(
       group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait,
       attempts: attempts ?? RequestLimits.defaultAttempts,
-      start: since == .start(.latest) ? nil : since?.start(at: now), id: workerID)
+      start: since == .start(.latest) ? nil : since?.start(at: now), id: workerID, holding: holding)
   }
 
   public static func isConsumerName(_ text: String) -> Bool {

@@ -66,13 +66,20 @@ final class Workers {
       positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
   }
 
-  /// The body is a `LeaseRequest`.
+  /// The body is a `LeaseRequest`, or for `extend` a list of `jobs`.
   func route(for action: LeaseRequest.Action) -> (Request) throws(Problem) -> Void {
     { [self] request throws(Problem) in
       let name = try group(of: request, accepting: ["topic"]).name
-      let lease = try LeaseRequest(action, json(of: request), at: request.edge)
-      try groups.changeLease(
-        of: lease.position, attempt: lease.attempt, lease.change, in: name, request.client,
+      let json = try json(of: request)
+      if action == .extend, json["jobs"] != nil {
+        let (jobs, time) = try LeaseRequest.extensions(json, at: request.edge)
+        return groups.changeLeases(
+          of: jobs, .extend(time), in: name, request.client,
+          then: request.onSuccess { lost in request.respond(json: { $0.array("lost", lost: lost) }) })
+      }
+      let lease = try LeaseRequest(action, json, at: request.edge)
+      groups.changeLease(
+        of: lease.job, lease.change, in: name, request.client,
         then: request.onSuccess { _ in request.respond(.noContent) })
     }
   }
@@ -81,7 +88,7 @@ final class Workers {
   func dismiss(_ request: Request) throws(Problem) {
     let name = try group(of: request, accepting: ["topic"]).name
     let id = try Self.workerID(json(of: request)["worker"]?.string ?? "")
-    try groups.dismiss(
+    groups.dismiss(
       worker: id, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
   }
 
@@ -169,6 +176,7 @@ private final class WorkerRequest: RequestProtocol {
   private var events = ByteBuffer()
   private var memory: Reservation?
   private var gaps: [SubscriptionGap] = []
+  private var lost: [(job: JobName, reason: LostJob.Reason)] = []
 
   init(_ workers: Workers, _ request: Request, _ stream: EventStreamProtocol?, wait: TimeSpan) {
     self.workers = workers
@@ -206,6 +214,9 @@ private final class WorkerRequest: RequestProtocol {
     case .gap(let gap):
       gaps.append(gap)
       client.setTimer(after: .zero)
+    case .lost(let job, let reason):
+      lost.append((job, reason))
+      client.setTimer(after: .zero)
     case .dismissed: respond()
     }
   }
@@ -227,10 +238,11 @@ private final class WorkerRequest: RequestProtocol {
     guard hasStarted else {
       return request.respond(Problem(.unavailable, "The worker could not join its group. Try again."))
     }
-    guard events.count > 0 || !gaps.isEmpty else { return request.respond(.noContent) }
+    guard events.count > 0 || !gaps.isEmpty || !lost.isEmpty else { return request.respond(.noContent) }
     request.respond(json: { json in
       json.member(events: events.bytes)
       if !gaps.isEmpty { json.array("gaps") { json in for gap in gaps { json.object { $0.members(of: gap) } } } }
+      if !lost.isEmpty { json.array("lost", lost: lost) }
     })
   }
 }
@@ -273,6 +285,8 @@ private final class WorkerStream: ClientProtocol {
       }
     case .dismissed: client.closeWhenSent()
     case .gap(let gap): stream.handle(.notice(Notice("gap") { $0.members(of: gap) }), client)
+    case .lost(let job, let reason):
+      stream.handle(.notice(Notice("lost") { $0.array("jobs", lost: [(job, reason)]) }), client)
     case .started, .refused: break
     }
   }

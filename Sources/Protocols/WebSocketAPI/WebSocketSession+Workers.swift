@@ -55,6 +55,7 @@ extension WebSocketSession {
         client.write { formats.plainEncoder.appendEvents(of: record.span, shard, isCurrent: false, id: id, into: &$0) }
       }
     case .gap(let gap): send("gap", id: id, client) { $0.members(of: gap) }
+    case .lost(let job, let reason): send("lost", id: id, client) { $0.array("jobs", lost: [(job, reason)]) }
     }
   }
 
@@ -80,8 +81,7 @@ extension WebSocketSession {
         throw Problem(.badRequest, "'\(action.rawValue)' needs the 'id' of a subscription with 'group'.")
       }
       let lease = try LeaseRequest(action, json, envelope: ["op", "id", "ref"], at: edge)
-      try service.groups.changeLease(
-        of: lease.position, attempt: lease.attempt, lease.change, in: worker.name, client, then: then)
+      service.groups.changeLease(of: lease.job, lease.change, in: worker.name, client, then: then)
     }
   }
 

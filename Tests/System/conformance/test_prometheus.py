@@ -163,6 +163,11 @@ ALERTS = {
         {f"tidings_group_lag_seconds{{{SHARD}}}": "1000x9"},
         {f"tidings_group_lag_seconds{{{SHARD}}}": "60x9"},
     ),
+    "TidingsGroupAtLimit": (
+        3,
+        {'tidings_group_at_limit{job="tidings",group="mail"}': "1x9"},
+        {'tidings_group_at_limit{job="tidings",group=""}': "0x9"},
+    ),
     "TidingsWebhookFails": (
         7,
         {f"tidings_webhooks_failing{{{SHARD}}}": "1x9"},

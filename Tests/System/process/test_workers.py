@@ -117,14 +117,69 @@ def test_websocket():
 
 
 def test_jobs_that_wait_hold_up_no_others():
-    """1,023 jobs wait for their retry, and the next one is delivered. The manual has this number"""
+    """24,999 jobs wait for their retry, and the next one is delivered. At 25,000, the status names the group"""
+
+    def publish(texts):
+        batch = json.dumps([{"topic": "jobs/1", "data": text} for text in texts])
+        assert node.request("POST", "/v1/publish", batch, timeout=PATIENCE)[0] == 200
+
     with Node(shards=1) as node:
-        batch = json.dumps([{"topic": "jobs/1", "data": "bad"}] * 1023 + [{"topic": "jobs/1", "data": "good"}])
-        assert node.request("POST", "/v1/publish", batch)[0] == 200
+        for _ in range(25):
+            publish(["bad"] * 1000)
         socket = WebSocket(node.port)
-        socket.subscribe("jobs/#", group="g", since="earliest", limit=64)
-        while (job := socket.message())["data"] == "bad":
-            socket.send({"op": "retry", "id": "s1", "position": job["position"], "attempt": 1, "delay": 3600})
+        socket.subscribe("jobs/#", group="g", since="earliest", limit=128, ackWait=600)
+        for _ in range(24_999):
+            position = socket.message("event")["position"]
+            socket.send({"op": "retry", "id": "s1", "position": position, "attempt": 1, "delay": 3600})
+        last = socket.message("event")
+        publish(["good"])
+        until(lambda: b"'g' on jobs/# begins no new jobs" in node.get("/v1/cluster")[2], PATIENCE)
+        assert b"""tidings_group_at_limit{group="'g' on jobs/#"} 1""" in node.get("/metrics")[2]
+        acknowledge(node, last)
+        assert socket.message("event")["data"] == "good"
+        socket.close()
+
+
+def test_large_jobs():
+    """64 jobs of 500 kB run at once, although that is more than the owner's share of the memory"""
+    with Node("--memory", "256MiB", shards=1) as node:
+        for _ in range(64):
+            node.publish("jobs/1", "x" * 500_000)
+        socket = WebSocket(node.port)
+        socket.subscribe("jobs/#", group="g", since="earliest", limit=64, ackWait=600)
+        assert len({socket.message("event")["position"] for _ in range(64)}) == 64
+        socket.close()
+
+
+def test_named_jobs():
+    """A worker keeps the running job that it names, also through a restart, and is told which of the others it has lost"""
+
+    def name(job, **changes):
+        return {"position": job["position"], "attempt": job["attempt"]} | changes
+
+    with Node(shards=1) as node:
+        for text in ("done", "repeated", "running"):
+            node.publish("jobs/1", text)
+        done, repeated, running = (poll(node, "since=earliest&wait=30&ackWait=600")[0] for _ in range(3))
+        acknowledge(node, done)
+        assert tell(node, "retry", repeated, delay=600)[0] == 204
+        jobs = [name(done), name(repeated), name(running), name(done, position="0.99999")]
+        lost = [jobs[0] | {"reason": "not-in-progress"}, jobs[1] | {"reason": "attempt-over"}]
+        lost.append(jobs[3] | {"reason": "not-in-progress"})
+        body = json.dumps({"jobs": jobs, "ackWait": 600})
+        assert json.loads(node.request("POST", "/v1/groups/g/extend?topic=jobs/%23", body)[2]) == {"lost": lost}
+        socket = WebSocket(node.port)
+        holding = [f"{job['position']}:{job['attempt']}:jobs/1" for job in jobs]
+        socket.subscribe("jobs/#", group="g", holding=holding, ackWait=600)
+        assert [job for _ in lost for job in socket.message("lost")["jobs"]] == lost
+        socket.close()
+        acknowledge(node, repeated)
+        node.kill()
+        node.start()
+        socket = WebSocket(node.port)
+        socket.subscribe("jobs/#", group="g", holding=holding[2:3], ackWait=600)
+        node.publish("jobs/1", "new")
+        assert [job["data"] for job in poll(node, "wait=30&limit=9")] == ["new"]
         socket.close()
 
 

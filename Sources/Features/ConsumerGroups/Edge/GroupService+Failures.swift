@@ -11,20 +11,40 @@ internal import ShardAPI
 ///   a worker rejects it ─────────────────────────────────────────────────────────┴─▶ copied to the failures ─▶ done
 /// ```
 extension GroupService {
-  /// Ends a lease without an acknowledgement. A dead-lettered message stays with this edge until its copy is stored.
-  func fail(_ lease: WorkerLease, of group: SharedGroup, reason: String) {
-    let message = lease.message
-    let (attempts, allowed) = (message.attempt, lease.worker.options.attempts)
-    guard allowed > 0, attempts >= allowed else { return group.release(message) }
-    message.record.withRecord { record in
-      let failure = Failure(
-        of: record, at: group.position(of: message), group.name.asReceiver, attempts: attempts,
-        reason: reason)
-      failures.store(record, failure, paidBy: group.account) { [self] result in
-        if case .success = result { group.acknowledge(message) } else { group.release(message) }
-        schedule(group)
+  /// Each dead letter is in memory until it is stored, so a group copies only this many at a time.
+  private static let deadLettersInFlight = 8
+
+  /// Ends the last attempt of a job. The job stays with this edge until its copy is stored.
+  func giveUp(_ position: Position, of group: SharedGroup, reason: String) {
+    group.failLease(at: position, reason: reason)
+    copyDeadLetters(of: group)
+  }
+
+  private func copyDeadLetters(of group: SharedGroup) {
+    while group.deadLetters.inFlight < Self.deadLettersInFlight, !group.deadLetters.waiting.isEmpty {
+      let position = group.deadLetters.waiting.removeFirst()
+      // A late acknowledgement may have finished the job.
+      guard let lease = group.leases[position], case .failed(let reason) = lease.state else { continue }
+      group.deadLetters.inFlight += 1
+      send(.fetch(position.offset), group, lease.shardIndex) { [self] result in
+        guard case .success(let answer) = result else { return finishDeadLetter(position, of: group, .released) }
+        guard !answer.record.isEmpty else { return finishDeadLetter(position, of: group, .acknowledged) }
+        answer.record.withRecord { record in
+          let failure = Failure(
+            of: record, at: position, group.name.asReceiver, attempts: lease.attempt, reason: reason)
+          failures.store(record, failure, paidBy: group.account) { [self] result in
+            finishDeadLetter(position, of: group, (try? result.get()) == nil ? .released : .acknowledged)
+          }
+        }
       }
     }
+  }
+
+  /// A job that could not be copied gets another attempt.
+  private func finishDeadLetter(_ position: Position, of group: SharedGroup, _ end: WorkerLease.End) {
+    if group.leases[position]?.hasFailed == true { endLease(of: position, in: group, end) }
+    group.deadLetters.inFlight -= 1
+    copyDeadLetters(of: group)
   }
 
   /// Moves a message to the dead-letter queue at once, whichever member has it. This works only for a message that the

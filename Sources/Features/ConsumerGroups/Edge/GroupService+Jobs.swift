@@ -1,4 +1,4 @@
-public import Core
+internal import Core
 public import EdgeKit
 internal import Failures
 internal import Reading
@@ -11,32 +11,58 @@ internal import ShardAPI
 ///                                                   checks the attempt, and reserves the message
 /// ```
 extension GroupService {
-  /// Extends the lease on a message, or gives the message back, whichever edge has it.
-  public func changeLease(
-    of position: Position, attempt: Int, _ change: LeaseChange, in name: GroupName, _ client: Client,
-    then: @escaping (Result<Void, Problem>) -> Void
-  ) throws(Problem) {
-    let operation = ShardRequest.Operation.group(
-      name, .changeLease(position.offset, attempt: attempt, change.withStorableReason), routing: .forClient)
-    awaitShards(of: [position], in: name, client, orFail: then) { [self] in
-      // A position from before a split does not say which half has its topic, so both are asked.
+  /// Extends the leases of up to `GroupLimits.offsets` jobs, or gives the jobs back, whichever edges have them. `then`
+  /// gets the jobs that are no longer the worker's, in the order of `jobs`.
+  public func changeLeases(
+    of jobs: [JobName], _ change: LeaseChange, in name: GroupName, _ client: Client,
+    then: @escaping (Result<[(job: JobName, reason: LostJob.Reason)], Problem>) -> Void
+  ) {
+    // A position from before a split does not say which half has its topic, so both are asked.
+    func part(of shard: ShardID, in map: ShardMap) -> [JobName] {
+      let ancestry = map.ancestry(of: shard)
+      return jobs.filter { ancestry.contains($0.position.shard) && map.holds($0.position, in: shard) }
+    }
+    awaitShards(of: jobs.map(\.position), in: name, client) { [self] result in
+      if case .failure(let problem) = result { return then(.failure(problem)) }
+      var failure: Problem?
+      var accepted: Set<JobName> = []
+      var over: Set<JobName> = []
       edge.gather { map in
-        map.shards(of: name.filter).filter {
-          map.ancestry(of: $0).contains(position.shard) && map.holds(position, in: $0)
-        }
-      } asking: { (shard, reply: @escaping (Result<Problem?, ShardError>) -> Void) in
+        map.shards(of: name.filter).filter { !part(of: $0, in: map).isEmpty }
+      } asking: { [self] (shard, reply: @escaping (Result<Void, ShardError>) -> Void) in
+        let asked = part(of: shard, in: edge.shardMap).map { ($0, JobAttempt($0.position.offset, $0.attempt)) }
+        let operation = ShardRequest.Operation.group(
+          name, .changeLeases(asked.map(\.1), change.withStorableReason), routing: .forClient)
         client.ask(shard, operation, explaining: Problem.init(ofGroup:)) { (result: Result<GroupAnswer, Problem>) in
-          guard case .failure(let problem) = result else { return reply(.success(nil)) }
-          guard let cause = problem.cause, cause == .split || cause == .notInProgress else {
-            return reply(.success(problem))
+          switch result {
+          case .failure(let problem) where problem.cause == .split: return reply(.failure(.split))
+          case .failure(let problem): failure = failure ?? problem
+          case .success(let answer):
+            let lost = Dictionary(answer.lost.map { ($0.job, $0.reason) }) { first, _ in first }
+            accepted.formUnion(asked.filter { lost[$0.1] == nil }.map(\.0))
+            over.formUnion(asked.filter { lost[$0.1] == .attemptOver }.map(\.0))
           }
-          reply(.failure(cause))
+          reply(.success(()))
         }
-      } then: { results in
-        let answers = results.flatMap { if case .success(let problem) = $0.result { [problem] } else { [Problem?]() } }
-        let problem = answers.isEmpty ? Problem(ofGroup: .notInProgress) : answers.compactMap(\.self).first
-        then(problem.map { .failure($0) } ?? .success(()))
+      } then: { _ in
+        if let failure { return then(.failure(failure)) }
+        let lost = jobs.filter { over.contains($0) || !accepted.contains($0) }
+        then(.success(lost.map { ($0, over.contains($0) ? .attemptOver : .notInProgress) }))
       }
+    }
+  }
+
+  /// Like `changeLeases`, but fails if the job is no longer the worker's.
+  public func changeLease(
+    of job: JobName, _ change: LeaseChange, in name: GroupName, _ client: Client,
+    then: @escaping (Result<Void, Problem>) -> Void
+  ) {
+    changeLeases(of: [job], change, in: name, client) { result in
+      then(
+        result.flatMap { lost in
+          guard let reason = lost.first?.reason else { return .success(()) }
+          return .failure(Problem(ofGroup: reason == .attemptOver ? .attemptIsOver : .notInProgress))
+        })
     }
   }
 
@@ -46,14 +72,14 @@ extension GroupService {
   /// lose an attempt.
   public func dismiss(
     worker id: String, of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
-  ) throws(Problem) {
+  ) {
     ask(about: name, client, then: then) { _, _ in .dismiss(worker: id) }
   }
 
   /// Creates the group in each shard that does not have it yet.
   func create(
     _ name: GroupName, at start: ReadQuery.Start, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
-  ) throws(Problem) {
+  ) {
     client.findStart(of: ReadQuery(filters: [name.filter], start: start)) { [self] result in
       switch result {
       case .failure(let problem): then(.failure(problem))
@@ -62,21 +88,6 @@ extension GroupService {
       }
     }
   }
-
-  /// Follows a change that the leader has accepted.
-  func apply(_ change: LeaseChange, toLeaseOf position: Position, attempt: Int, in group: SharedGroup) {
-    guard group.leases[position]?.message.attempt == attempt else { return }
-    switch change {
-    case .extend(let time):
-      group.leases[position]?.end = edge.now + time
-      group.leases[position]?.isExtended = true
-    case .retry(_, let reason): endLease(of: position, in: group, .retried(reason: reason))
-    case .release: endLease(of: position, in: group, .released)
-    }
-  }
-
-  /// Whether this edge is stopping, and the leaders can keep the messages of its workers.
-  var handsOverLeases: Bool { edge.isDraining }
 }
 
 extension LeaseChange {

@@ -1,3 +1,4 @@
+internal import Clocks
 public import Core
 public import EdgeKit
 internal import Failures
@@ -14,12 +15,14 @@ public struct GroupPlugin: Plugin {
     registry.leaders.services.append(service)
     registry.shardSplit.append(service.split)
     registry.everySecond.append(service.runMaintenance)
+    registry.reports.append(service.report)
+    service.queueTimer.key = registry.addTimer(service.checkQueues)
   }
 }
 
 /// A client in a group, as its protocol serves it.
 public protocol GroupMember: AnyObject {
-  /// How many messages of the group it can have at the same time.
+  /// How many messages of the group it can have at the same time, besides those for which it has leases.
   func credit(in group: SharedGroup) -> Int
   func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client)
     -> GroupDelivery
@@ -32,6 +35,8 @@ public enum GroupDelivery {
   case refused
   /// It has the message until it acknowledges, releases or requeues it.
   case held
+  /// It has a `WorkerLease` for the message.
+  case leased
   case done
 }
 
@@ -51,8 +56,15 @@ public final class GroupService: AttachedService {
     let group: SharedGroup
     let shardIndex: Int
     let operation: GroupOperation
-    let then: ((ShardError?) -> Void)?
+    let then: ((Result<GroupAnswer, ShardError>) -> Void)?
   }
+
+  /// A job that has waited this long for a busy worker goes back to its shard.
+  private static let longestQueueTime = TimeSpan.milliseconds(250)
+  /// How long the status names a group after its leader has last said that it is at its limit.
+  private static let limitNoticeTime = TimeSpan.seconds(3)
+  /// The most groups that one event loop names in the status and the metrics.
+  private static let namedGroups = 10
 
   unowned let edge: EdgeContext
   let failures: FailureService
@@ -67,6 +79,9 @@ public final class GroupService: AttachedService {
   private var lastRequest: UInt32 = 0
   /// By shard: the number of unanswered requests to join, and the groups that wait to send one.
   private var joins: [(count: Int, waiting: FairQueue<Owner, SharedGroup>)]
+  /// It runs while jobs wait for workers.
+  fileprivate var queueTimer: (key: TimerKey?, isRunning: Bool) = (nil, false)
+  private var groupsAtLimit: [(name: GroupName, jobs: Int, since: Instant)] = []
 
   init(_ edge: EdgeContext, _ failures: FailureService) {
     self.edge = edge
@@ -102,7 +117,7 @@ public final class GroupService: AttachedService {
 
   /// A member accepts messages again.
   public func resume(_ group: SharedGroup) {
-    guard !group.queue.isEmpty || group.isStalled else { return }
+    guard !group.queue.isEmpty || !group.lastAttempts.isEmpty || group.isStalled else { return }
     group.isStalled = false
     schedule(group)
   }
@@ -147,7 +162,35 @@ public final class GroupService: AttachedService {
     {
       for (shard, gap) in exchange(&group.gaps, with: []) { first.member.handle(.gap(gap, shard), of: group, client) }
     }
-    group.distribute { message in message.record.withRecord { deliver(message, $0, of: group) } }
+    func isDelivered(_ message: SharedGroup.Message) -> Bool {
+      message.record.withRecord { deliver(message, $0, of: group) }
+    }
+    for message in exchange(&group.lastAttempts, with: []) where !isDelivered(message) {
+      group.lastAttempts.append(message)
+    }
+    group.chooseWorkerToEmpty()
+    group.distribute { message in
+      if isDelivered(message) { return true }
+      guard message.isSuspect, group.workers.contains(where: { $0.mustRunAlone(message) }) else { return false }
+      group.lastAttempts.append(message)
+      group.chooseWorkerToEmpty()
+      return true
+    }
+    if !group.queue.isEmpty, !group.workers.isEmpty { startQueueTimer() }
+  }
+
+  private func startQueueTimer() {
+    guard let key = queueTimer.key, !exchange(&queueTimer.isRunning, with: true) else { return }
+    edge.schedule(key, after: Self.longestQueueTime)
+  }
+
+  fileprivate func checkQueues() {
+    queueTimer.isRunning = false
+    for group in all where !group.workers.isEmpty {
+      guard let first = group.queue.first else { continue }
+      if edge.now - first.arrival >= Self.longestQueueTime { group.releaseQueueIfWorkersAreBusy() }
+      schedule(group)
+    }
   }
 
   /// Offers a message to the members in turn. Returns false if none accepts it now.
@@ -166,11 +209,11 @@ public final class GroupService: AttachedService {
     return delivery != .refused
   }
 
-  /// The number of messages that all members together can have; nil if they accept none.
+  /// The number of messages that the members without leases can have together; nil if they accept none.
   private func credit(of group: SharedGroup) -> Int? {
     guard !group.isStalled else { return nil }
     var credit = 0
-    for (_, member) in group.members where credit < GroupLimits.credit { credit += member.credit(in: group) }
+    for (_, member) in group.members where credit < GroupLimits.memberCredit { credit += member.credit(in: group) }
     return credit
   }
 
@@ -186,7 +229,7 @@ public final class GroupService: AttachedService {
       let group = group(name)
       guard let shardIndex = group.shardIndex(of: shard) else { preconditionFailure("they are for another filter") }
       let offsets = messages.filter { $0.shard(in: edge.shardMap) == shard }.map(\.offset)
-      send(.claim(session: session, offsets), group, shardIndex) { reply($0.map { .failure($0) } ?? .success(())) }
+      send(.claim(session: session, offsets), group, shardIndex) { reply($0.map { _ in }) }
     } then: { results in
       let refusals = results.compactMap(\.result.refusal)
       // A shard that has not examined its part must be asked again.
@@ -194,9 +237,10 @@ public final class GroupService: AttachedService {
     }
   }
 
-  /// Sends an operation to one of the group's shards. `then` gets the refusal, or nil.
-  private func send(
-    _ operation: GroupOperation, _ group: SharedGroup, _ shardIndex: Int, then: ((ShardError?) -> Void)? = nil
+  /// Sends an operation to one of the group's shards.
+  func send(
+    _ operation: GroupOperation, _ group: SharedGroup, _ shardIndex: Int,
+    then: ((Result<GroupAnswer, ShardError>) -> Void)? = nil
   ) {
     lastRequest &+= 1
     let ticket = Ticket(.groups, lastRequest)
@@ -205,11 +249,13 @@ public final class GroupService: AttachedService {
     edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation), paidBy: group.account)
   }
 
-  private func sendOperations(of group: SharedGroup, _ shardIndex: Int, credit: Int?) {
+  private func sendOperations(of group: SharedGroup, _ shardIndex: Int, credit: Int?, freePlaces: Int?) {
     let shard = group.memberships[shardIndex].shard.index
     let wasWaiting = group.memberships[shardIndex].isWaitingToJoin
     let mayJoin = joins[shard].count < GroupLimits.joins
-    for operation in group.nextOperations(for: shardIndex, credit: credit, mayJoin: mayJoin) {
+    let operations = group.nextOperations(
+      for: shardIndex, credit: credit, freePlaces: freePlaces, mayJoin: mayJoin, at: edge.now)
+    for operation in operations {
       if case .join = operation { joins[shard].count += 1 }
       send(operation, group, shardIndex)
     }
@@ -223,7 +269,7 @@ public final class GroupService: AttachedService {
     while joins[shard.index].count < GroupLimits.joins, let group = joins[shard.index].waiting.popFirst() {
       guard let shardIndex = group.shardIndex(of: shard) else { preconditionFailure("it waits for another shard") }
       group.memberships[shardIndex].isWaitingToJoin = false
-      sendOperations(of: group, shardIndex, credit: credit(of: group))
+      sendOperations(of: group, shardIndex, credit: credit(of: group), freePlaces: group.freePlaces)
     }
   }
 
@@ -235,8 +281,10 @@ public final class GroupService: AttachedService {
     for group in groups {
       if !group.waitingMembers.isEmpty, group.isLive { notifyWaitingMembers(of: group, .live) }
       distribute(group)
-      let credit = credit(of: group)
-      for shardIndex in group.memberships.indices { sendOperations(of: group, shardIndex, credit: credit) }
+      let (credit, freePlaces) = (credit(of: group), group.freePlaces)
+      for shardIndex in group.memberships.indices {
+        sendOperations(of: group, shardIndex, credit: credit, freePlaces: freePlaces)
+      }
       guard group.isFinished, byName[group.name] === group else { continue }
       byName[group.name] = nil
       let owner = Owner(of: group.name.name)
@@ -252,34 +300,37 @@ public final class GroupService: AttachedService {
     let shard = message.shard
     if let answer = FeatureAnswer<GroupAnswer>(message) {
       guard let request = pendingRequests.removeValue(forKey: answer.ticket) else { return true }
-      complete(request, answer.result.refusal)
+      complete(request, answer.result, from: shard)
       if case .join = request.operation { finishJoin(at: shard) }
       return true
     }
     guard let (push, pieces) = message.pushed(as: GroupPush.self) else { return false }
     switch push {
-    case .assigned(let name, let gap, let failures, let retried):
+    case .assigned(let name, let gap, let repeats):
       let group = group(name)
-      group.receive(pieces, gap: gap, failures: failures, retried: Set(retried), from: shard)
+      group.receive(pieces, gap: gap, repeats: repeats, from: shard, at: edge.now)
       edge.counters.pushes += 1
       schedule(group)
     case .finished(let name, let offsets):
       guard let group = byName[name] else { break }
-      for offset in offsets { endLease(of: edge.shardMap.position(shard, offset), in: group, .finishedElsewhere) }
-      let finished = Set(offsets)
-      group.queue = group.queue.filter { !finished.contains($0.offset) || group.shard(of: $0) != shard }
+      let positions = offsets.map { edge.shardMap.position(shard, $0) }
+      for position in positions { endLease(of: position, in: group, .finishedElsewhere) }
+      if !group.removeQueued(at: Set(positions)).isEmpty { schedule(group) }
     case .ended(let name):
       guard let group = byName[name], let shardIndex = group.shardIndex(of: shard) else { break }
       group.detach(shardIndex)
       group.reportAgain(shardIndex)
       schedule(group)
-    case .leaseChanged(let name, let offset, let attempt, let change):
+    case .leasesChanged(let name, let jobs, let change):
       guard let group = byName[name] else { break }
-      apply(change, toLeaseOf: edge.shardMap.position(shard, offset), attempt: attempt, in: group)
-    case .dismissed(let name, let id):
-      for case let worker as GroupWorker in byName[name]?.members.map(\.member) ?? [] where worker.options.id == id {
-        worker.dismiss()
+      for job in jobs {
+        apply(change, to: JobName(edge.shardMap.position(shard, job.offset), attempt: job.attempt), in: group)
       }
+    case .dismissed(let name, let id):
+      for worker in byName[name]?.workers ?? [] where worker.options.id == id { worker.dismiss() }
+    case .limitReached(let name, let jobs):
+      groupsAtLimit.removeAll { $0.name == name || edge.now - $0.since >= Self.limitNoticeTime }
+      if groupsAtLimit.count < Self.namedGroups { groupsAtLimit.append((name, jobs, edge.now)) }
     }
     return true
   }
@@ -314,10 +365,13 @@ public final class GroupService: AttachedService {
     all.contains { group in group.memberships.contains { $0.shard == shard && $0.mustReport } }
   }
 
-  private func complete(_ request: PendingRequest, _ refusal: ShardError?) {
-    let group = request.group
+  private func complete(_ request: PendingRequest, _ result: Result<GroupAnswer, ShardError>, from shard: ShardID) {
+    let (group, refusal) = (request.group, result.refusal)
     group.memberships[request.shardIndex].pendingRequests -= 1
-    request.then?(refusal)
+    request.then?(result)
+    if case .join(let membership) = request.operation, case .success(let answer) = result {
+      settle(membership.leases, lost: answer.lost, at: shard, in: group)
+    }
     switch group.handleReply(request.operation, request.shardIndex, refusal) {
     case .nothing: break
     case .live: notifyWaitingMembers(of: group, .live)
@@ -333,6 +387,17 @@ public final class GroupService: AttachedService {
       if group.runMaintenance() { schedule(group) }
     }
     if !scheduled.isEmpty { edge.requestImmediateTurn() }
+  }
+
+  fileprivate func report(into report: inout PluginReport) {
+    let groups = groupsAtLimit.filter { edge.now - $0.since < Self.limitNoticeTime }
+    report.list(
+      "tidings_group_at_limit", "1 for a consumer group that begins no new jobs, because too many are unfinished.",
+      label: "group", groups.map(\.name.description))
+    report.notices += groups.map {
+      "the consumer group \($0.name) begins no new jobs in a shard, because \($0.jobs) are running or waiting for a"
+        + " retry; repair what makes them fail, or give its workers fewer attempts"
+    }
   }
 }
 

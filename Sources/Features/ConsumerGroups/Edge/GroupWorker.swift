@@ -7,6 +7,17 @@ public import ShardAPI
 /// for a limited time. An acknowledgement names the message's position, so it can arrive on any connection and at any
 /// node.
 public final class GroupWorker: GroupMember {
+  /// A job that a worker has from an earlier connection.
+  public struct HeldJob {
+    public let name: JobName
+    public let topic: Topic
+
+    public init(_ name: JobName, topic: Topic) {
+      self.name = name
+      self.topic = topic
+    }
+  }
+
   public struct Options {
     /// The name that the client has chosen.
     public let group: String
@@ -21,16 +32,20 @@ public final class GroupWorker: GroupMember {
     public let start: ReadQuery.Start?
     /// The name by which `GroupService.dismiss` finds the worker.
     public let id: String?
+    /// The worker keeps these jobs, and they count towards `limit`.
+    public let holding: [HeldJob]
 
     public init(
-      group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int, start: ReadQuery.Start?, id: String?
+      group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int, start: ReadQuery.Start?, id: String?,
+      holding: [HeldJob]
     ) {
+      self.holding = holding
       self.start = start
       self.id = id
       self.attempts = attempts
       self.group = group
       self.filter = filter
-      self.limit = min(limit, GroupLimits.credit)
+      self.limit = min(limit, GroupLimits.memberCredit)
       self.ackWait = ackWait
     }
   }
@@ -42,12 +57,11 @@ public final class GroupWorker: GroupMember {
     case refused(Problem)
     case message(RecordView, ShardID, attempt: Int)
     case gap(SubscriptionGap)
+    /// A job that the worker has named, or has had since before a failover, is not the worker's any more.
+    case lost(JobName, LostJob.Reason)
     /// The worker has left the group at its own request, and keeps its messages.
     case dismissed
   }
-
-  /// When the connection of a worker with an ID breaks, the worker has this long to extend its leases on another one.
-  private static let reconnectTime = TimeSpan.seconds(2)
 
   public let options: Options
   public let name: GroupName
@@ -56,12 +70,14 @@ public final class GroupWorker: GroupMember {
   /// Set it to receive no further messages.
   public var isPaused = false
   private unowned let service: GroupService
-  private let key: SlotKey
+  let key: SlotKey
   /// Nil while the group is being created, and after the worker has left.
   private var group: SharedGroup?
   private var hasStarted = false
   /// The messages that it has leases for.
-  fileprivate var positions: Set<Position> = []
+  var positions: Set<Position> = []
+  /// The events that wait for `started`.
+  private var losses: [Event] = []
   /// A message on its last attempt. While the worker holds it, the worker gets no other message.
   private var lastAttempt: Position?
 
@@ -77,21 +93,45 @@ public final class GroupWorker: GroupMember {
     name = try service.name(options.group, options.filter, client)
     do { try client.checkWriteLimit() } catch { throw client.recorded(error) }
     guard let start = options.start else {
-      try join(client)
+      try joinWhenShardsAreKnown(client)
       return
     }
-    try service.create(name, at: start, client) { [self] result in
-      guard self.handler != nil, let client = service.edge.client(key) else { return }
+    service.create(name, at: start, client, then: resuming(joinWhenShardsAreKnown))
+  }
+
+  /// Continues after a request, unless the worker has left.
+  private func resuming(_ step: @escaping (Client) throws(Problem) -> Void) -> (Result<Void, Problem>) -> Void {
+    { [self] result in
+      guard handler != nil, let client = service.edge.client(key) else { return }
       do throws(Problem) {
         try result.get()
-        try join(client)
+        try step(client)
       } catch { end(with: .refused(error)) }
     }
   }
 
+  private func joinWhenShardsAreKnown(_ client: Client) throws(Problem) {
+    let positions = options.holding.map(\.name.position)
+    guard positions.contains(where: { service.edge.isAwaited($0.shard) }) else { return try join(client) }
+    service.awaitShards(of: positions, in: name, client, then: resuming(join))
+  }
+
   private func join(_ client: Client) throws(Problem) {
-    group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
-    group?.waitingMembers.insert(key)
+    let group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
+    self.group = group
+    group.waitingMembers.insert(key)
+    service.takeOver(options.holding, for: self, in: group)
+    // The earlier connection may have delivered it alone, and it must stay alone.
+    if positions.count == 1, options.attempts > 1,
+      options.holding.contains(where: { $0.name.attempt >= options.attempts })
+    {
+      lastAttempt = positions.first
+    }
+  }
+
+  func lose(_ job: JobName, _ reason: LostJob.Reason) {
+    guard hasStarted else { return losses.append(.lost(job, reason)) }
+    if let client = service.edge.client(key) { handler?(.lost(job, reason), client) }
   }
 
   func dismiss() { end(with: .dismissed) }
@@ -103,8 +143,16 @@ public final class GroupWorker: GroupMember {
   }
 
   var hasLeft: Bool { group == nil }
-  fileprivate var hasRoom: Bool {
-    hasStarted && !isPaused && positions.count < options.limit && lastAttempt.map(positions.contains) != true
+  var hasRoom: Bool { hasStarted && freePlaces > 0 }
+
+  var freePlaces: Int {
+    isPaused || lastAttempt.map(positions.contains) == true ? 0 : max(0, options.limit - positions.count)
+  }
+
+  /// A job that crashes its worker also fails all other jobs of that worker. The last attempt therefore runs alone, so
+  /// that only the bad job is dead-lettered. A job that a worker has given back has crashed nobody.
+  func mustRunAlone(_ message: SharedGroup.Message) -> Bool {
+    message.isSuspect && options.attempts > 0 && message.attempt >= options.attempts
   }
 
   /// Leaves the group. The worker's messages go to other members immediately, or with `keepingMessages` when their
@@ -112,19 +160,16 @@ public final class GroupWorker: GroupMember {
   public func leave(keepingMessages: Bool = false) {
     handler = nil
     guard let group else { return }
-    for position in positions.inOrder {
-      if service.handsOverLeases {
-        service.endLease(of: position, in: group, .handedOver)
-      } else if !keepingMessages, let lease = group.leases[position], !lease.isExtended {
-        if options.id == nil {
-          service.endLease(of: position, in: group, .abandoned)
-        } else {
-          group.leases[position]?.end = min(lease.end, service.edge.now + Self.reconnectTime)
-        }
+    for position in positions.inOrder where group.leases[position]?.state == .delivered {
+      if service.edge.isDraining {
+        service.handOver(position, in: group)
+      } else if keepingMessages {
+        continue
+      } else if options.id == nil {
+        service.endLease(of: position, in: group, .abandoned)
+      } else {
+        group.leases[position]?.shorten(to: service.edge.now + GroupLimits.reconnectTime)
       }
-    }
-    for lease in positions.compactMap({ group.leases[$0] }) {
-      group.memberships[group.shardIndex(of: lease.message)].leasedToAbsent += 1
     }
     self.group = nil
     service.leave(group, key, isPermanent: false)
@@ -136,30 +181,29 @@ public final class GroupWorker: GroupMember {
   /// Acknowledges a message. Returns false if this worker does not hold it; `GroupService.acknowledge` accepts it
   /// anyway.
   public func acknowledge(_ position: Position) -> Bool {
-    guard let group, positions.contains(position) else { return false }
+    // The leader does not check what an edge acknowledges, and a claim can name any position.
+    guard let group, positions.contains(position), group.leases[position]?.state != .claimed else { return false }
     service.endLease(of: position, in: group, .acknowledged)
     return true
   }
 
-  public func credit(in group: SharedGroup) -> Int { options.limit }
+  public func credit(in group: SharedGroup) -> Int { 0 }
 
   public func deliver(_ message: SharedGroup.Message, _ record: RecordView, of group: SharedGroup, to client: Client)
     -> GroupDelivery
   {
     guard hasRoom, client.hasRoomForGroupMessage else { return .refused }
     let position = group.position(of: message)
-    // A message that crashes its worker also fails all other messages that the worker holds. The last attempt is
-    // therefore delivered alone, so that only the bad message is dead-lettered. A message that a worker has given back
-    // has crashed nobody, and must not make the others wait.
-    if message.failures > 0, !message.wasRetried, options.attempts > 0, message.attempt >= options.attempts {
-      guard positions.isEmpty else { return .refused }
-      lastAttempt = position
-    }
-    group.leases[position] = WorkerLease(worker: self, message: message, end: service.edge.now + options.ackWait)
-    positions.insert(position)
+    guard mustRunAlone(message) ? positions.isEmpty : group.emptiedWorker !== self else { return .refused }
+    lastAttempt = mustRunAlone(message) ? position : nil
+    let lease = WorkerLease(
+      worker: self, topic: Topic(trusting: Bytes(copying: record.topic)), attempt: message.attempt,
+      shardIndex: group.shardIndex(of: message), state: .delivered, end: service.edge.now + options.ackWait,
+      countedBytes: record.length)
+    group.add(lease, at: position)
     client.countDelivery(of: record)
     handler?(.message(record, group.shard(of: message), attempt: message.attempt), client)
-    return .held
+    return .leased
   }
 
   public func handle(_ event: GroupEvent, of group: SharedGroup, _ client: Client) {
@@ -167,6 +211,7 @@ public final class GroupWorker: GroupMember {
     case .live:
       hasStarted = true
       handler?(.started, client)
+      for event in exchange(&losses, with: []) { handler?(event, client) }
     case .full: end(with: .refused(Problem(ofGroup: .quotaExceeded)))
     case .gap(let gap, let shard):
       func cursor(_ offset: Offset) -> String {
@@ -181,26 +226,6 @@ public final class GroupWorker: GroupMember {
         client)
     }
   }
-}
-
-/// A message that a worker holds, and the time at which it is redelivered unless acknowledged.
-struct WorkerLease {
-  enum End {
-    case acknowledged
-    case finishedElsewhere
-    /// The time is over, or the connection has ended.
-    case abandoned
-    /// The worker has given the message back through the leader, which has counted the attempt.
-    case retried(reason: String)
-    case released
-    /// This edge stops, and the leader keeps the message for the worker.
-    case handedOver
-  }
-
-  let worker: GroupWorker
-  let message: SharedGroup.Message
-  var end: Instant
-  var isExtended = false
 }
 
 extension GroupService {
@@ -235,23 +260,20 @@ extension GroupService {
     _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
     guard (1...GroupLimits.offsets).contains(positions.count) else { return then(.failure(invalidPositions)) }
-    awaitShards(of: positions, in: name, client, orFail: then) { [self] in
+    awaitShards(of: positions, in: name, client) { [self] result in
+      if case .failure = result { return then(result) }
       finish(positions, of: name, client, then: then)
     }
   }
 
   func awaitShards(
     of positions: [Position], in name: GroupName, _ client: Client,
-    orFail fail: @escaping (Result<Void, Problem>) -> Void, then: @escaping () -> Void
+    then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    guard positions.contains(where: { edge.isAwaited($0.shard) }) else { return then() }
+    guard positions.contains(where: { edge.isAwaited($0.shard) }) else { return then(.success(())) }
     // The worker's edge learned of a split before this one. Send an empty request to learn of it too: a shard that has
     // split answers only edges that know about the split.
-    ask(about: name, client) { result in
-      if case .success = result { then() } else { fail(result) }
-    } operation: { _, _ in
-      .finish([])
-    }
+    ask(about: name, client, then: then) { _, _ in .finish([]) }
   }
 
   private var invalidPositions: Problem {
@@ -303,53 +325,6 @@ extension GroupService {
       then(answers.map { _ in })
     }
   }
-
-  /// Ends a lease. A released message goes back to its shard instead of to another local member, because only the shard
-  /// knows all acknowledgements.
-  func endLease(of position: Position, in group: SharedGroup, _ end: WorkerLease.End) {
-    guard let lease = group.leases.removeValue(forKey: position) else { return }
-    lease.worker.positions.remove(position)
-    let index = group.shardIndex(of: lease.message)
-    if lease.worker.hasLeft { group.memberships[index].leasedToAbsent -= 1 } else { group.isStalled = false }
-    switch end {
-    case .acknowledged: group.acknowledge(lease.message)
-    case .finishedElsewhere: group.memberships[index].held[position.offset] = nil
-    case .abandoned:
-      // The last attempt counts too, because it tells the leader whose messages fail.
-      group.memberships[index].failed.append(position.offset)
-      fail(lease, of: group, reason: "No worker has acknowledged it in time.")
-    case .retried(let reason): fail(lease, of: group, reason: reason)
-    case .released: group.release(lease.message)
-    case .handedOver:
-      let rest = LeaseChange.extend(max(.zero, lease.end - edge.now))
-      group.memberships[index].handedOver.append(.changeLease(position.offset, attempt: lease.message.attempt, rest))
-      group.release(lease.message)
-    }
-    schedule(group)
-  }
-
-  /// Ends the leases that are due, and serves workers whose connections were full.
-  func maintainWorkers(of group: SharedGroup) {
-    let now = edge.now
-    for position in group.leases.filter({ $0.value.end <= now }).keys.inOrder {
-      endLease(of: position, in: group, .abandoned)
-    }
-    if handsOverLeases {
-      for position in group.leases.filter(\.value.worker.hasLeft).keys.inOrder {
-        endLease(of: position, in: group, .handedOver)
-      }
-    }
-    guard group.isStalled || !group.queue.isEmpty else { return }
-    if group.members.contains(where: {
-      ($0.member as? GroupWorker)?.hasRoom == true && edge.client($0.key)?.hasRoomForGroupMessage == true
-    }) {
-      resume(group)
-    }
-  }
-}
-
-extension Sequence<Position> {
-  fileprivate var inOrder: [Position] { sorted { ($0.shard.value, $0.offset) < ($1.shard.value, $1.offset) } }
 }
 
 extension Problem {

@@ -15,12 +15,10 @@ public final class SharedGroup {
     public let record: Bytes
     /// The membership that has received it. That is valid while the map has this many shards.
     fileprivate var source: (shardIndex: Int, shardCount: Int)?
-    /// How many delivery attempts to workers have failed.
-    var failures = 0
-    /// A worker has reported the last failure itself.
-    var wasRetried = false
-
-    var attempt: Int { failures + 1 }
+    var attempt = 1
+    /// See `RepeatedJob.isSuspect`.
+    var isSuspect = false
+    var arrival = Instant.zero
 
     func shard(in map: ShardMap) -> ShardID {
       record.withRecord { map.shard(of: $0.topic) }
@@ -34,8 +32,10 @@ public final class SharedGroup {
     var isJoined = false
     /// The numbers that the leader received last; nil if it is not known what the leader has.
     var reported: (members: Int, credit: Int)? = (0, 0)
-    /// The leader must be told what is `held`, also if no member is left.
+    /// The leader must be told what is held or leased, also if no member is left.
     var mustReport = false
+    /// The leader must be told the credit, also if that has fallen. See `nextOperations`.
+    var mustLowerCredit = false
     var isWaitingToJoin = false
     /// The expiry that the leader received last.
     var reportedExpiry: UInt32 = 0
@@ -43,23 +43,25 @@ public final class SharedGroup {
     var confirmedExpiry: UInt32 = 0
     /// The leader has refused the membership. The request is repeated later.
     var isRefused = false
-    /// Messages that clients have received and not acknowledged.
+    /// Messages that MQTT clients have received and not acknowledged.
     var held: [Offset: Message] = [:]
     /// The held messages from before the last attachment. Another edge may have had them too.
     var doubtful: Set<Offset> = []
-    /// How many of them are leased to workers that have left. They must not use the credit of the members.
-    var leasedToAbsent = 0
+    /// The number of leases whose attempt is not over, and the sum of `WorkerLease.countedBytes`.
+    var runningJobs = 0
+    var countedBytes = 0
     /// To be sent to the leader.
     var acknowledged: [Offset] = []
+    var delivered: [Offset] = []
     var released: [Offset] = []
     /// Those of them that a worker had.
     var failed: [Offset] = []
-    /// Those of them that workers keep although this edge stops.
+    /// The extensions for jobs that workers keep although this edge stops.
     var handedOver: [GroupOperation] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
 
-    var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || reported == nil }
+    var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || !delivered.isEmpty || reported == nil }
     var isIdle: Bool {
       reported?.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 && !isWaitingToJoin
     }
@@ -87,12 +89,19 @@ public final class SharedGroup {
   var members: [(key: SlotKey, member: any GroupMember)] = []
   private var memberKeys: Set<SlotKey> = []
   var nextMember = 0
+  /// The members that are workers.
+  var workers: [GroupWorker] = []
   /// The members whose subscription is confirmed when the group is live.
   public var waitingMembers: Set<SlotKey> = []
   /// Messages that are assigned to this edge and not to a member.
   var queue: [Message] = []
-  /// The held messages that a `GroupWorker` has.
+  /// Jobs that wait beside the queue for an empty worker, and the worker that is being emptied for them.
+  var lastAttempts: [Message] = []
+  var emptiedWorker: GroupWorker?
+  /// The jobs that workers have.
   var leases: [Position: WorkerLease] = [:]
+  /// The failed leases that wait to be copied to the dead-letter queue, and the number that is being copied.
+  var deadLetters = (waiting: Queue<Position>(), inFlight: 0)
   /// Notices of expired messages, for the next member.
   var gaps: [(shard: ShardID, gap: ReadGap)] = []
   /// How many seconds the group outlives its members: the longest that one of them has asked for.
@@ -114,7 +123,7 @@ public final class SharedGroup {
   /// Whether a member will receive each message that is published from now on, even while the stored sessions here are
   /// disconnected.
   public var isLive: Bool { memberships.allSatisfy { $0.isJoined && $0.confirmedExpiry >= expiry } }
-  var isFinished: Bool { members.isEmpty && queue.isEmpty && memberships.allSatisfy(\.isIdle) }
+  var isFinished: Bool { members.isEmpty && queue.isEmpty && leases.isEmpty && memberships.allSatisfy(\.isIdle) }
 
   func shardIndex(of shard: ShardID) -> Int? { memberships.firstIndex { $0.shard == shard } }
   public func shard(of message: Message) -> ShardID { memberships[shardIndex(of: message)].shard }
@@ -131,15 +140,19 @@ public final class SharedGroup {
   func join(_ key: SlotKey, as member: any GroupMember) {
     guard memberKeys.insert(key).inserted else { return }
     members.append((key, member))
+    if let worker = member as? GroupWorker { workers.append(worker) }
     isStalled = false
   }
 
   func leave(_ key: SlotKey, isPermanent: Bool) {
     members.removeAll { $0.key == key }
+    workers.removeAll { $0.key == key }
     memberKeys.remove(key)
     waitingMembers.remove(key)
     guard members.isEmpty else { return }
     hasLeftPermanently = isPermanent
+    queue += exchange(&lastAttempts, with: [])
+    emptiedWorker = nil
     releaseQueue()
   }
 
@@ -148,6 +161,7 @@ public final class SharedGroup {
     memberships[index].isJoined = false
     memberships[index].doubtful = Set(memberships[index].held.keys)
     queue.removeAll { shardIndex(of: $0) == index }
+    lastAttempts.removeAll { shardIndex(of: $0) == index }
   }
 
   func reportAgain(_ index: Int) {
@@ -161,23 +175,27 @@ public final class SharedGroup {
 
   /// Adds assigned messages to the queue. If the last member has just left, they are returned.
   func receive(
-    _ pieces: [Bytes], gap: ReadGap?, failures: [Offset: Int] = [:], retried: Set<Offset> = [], from shard: ShardID
+    _ pieces: [Bytes], gap: ReadGap?, repeats: [RepeatedJob] = [], from shard: ShardID, at now: Instant = .zero
   ) {
     guard let shardIndex = shardIndex(of: shard) else { return }
     if let gap { gaps.append((shard, gap)) }
-    let queued = Set(queue.lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
+    let repeats = Dictionary(repeats.map { ($0.job.offset, $0) }) { first, _ in first }
+    let queued = Set((queue + lastAttempts).lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
     for piece in pieces {
       var start = 0
       piece.withUnsafeBytes { memory in
         for record in RecordSequence(trusting: memory) {
           // After a lost contact, a leader assigns messages again that are still here. No client must receive them
           // twice.
-          if memberships[shardIndex].held[record.offset] == nil, !queued.contains(record.offset) {
+          if memberships[shardIndex].held[record.offset] == nil, !queued.contains(record.offset),
+            leases[map.position(shard, record.offset)] == nil
+          {
             let whole = piece.slice(start..<start + record.length)
             queue.append(
               Message(
                 offset: record.offset, record: whole, source: (shardIndex, map.count),
-                failures: failures[record.offset] ?? 0, wasRetried: retried.contains(record.offset)))
+                attempt: repeats[record.offset]?.job.attempt ?? 1,
+                isSuspect: repeats[record.offset]?.isSuspect ?? false, arrival: now))
             memberships[shardIndex].doubtful.remove(record.offset)
           }
           start += record.length
@@ -229,8 +247,7 @@ public final class SharedGroup {
     switch refusal {
     case nil:
       // The result is in the log. The shard may have assigned the messages to this edge before it received the claim.
-      let claimed = Set(messages.map(position))
-      queue.removeAll { claimed.contains(position(of: $0)) }
+      removeQueued(at: Set(messages.map(position)))
     case .claimedByOther: break
     // There was no leader. The session has the messages, and repeats the claim when it resumes.
     case .some: messages.forEach(release)
@@ -265,38 +282,50 @@ public final class SharedGroup {
     added.shard = child
     added.pendingRequests = 0
     added.held = added.held.filter { $0.value.shard(in: newMap) == child }
-    added.leasedToAbsent = leases.values.count { $0.worker.hasLeft && $0.message.shard(in: newMap) == child }
     for offset in added.held.keys { memberships[index].held[offset] = nil }
-    memberships[index].leasedToAbsent -= added.leasedToAbsent
     memberships.append(added)
+    moveLeases(from: index, to: memberships.count - 1, in: newMap)
     return memberships.count - 1
   }
 
-  /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the members accept
-  /// at once, or nil if none. Without `mayJoin`, a request to join stays for later, and sets `isWaitingToJoin`.
-  func nextOperations(for shardIndex: Int, credit: Int?, mayJoin: Bool = true) -> [GroupOperation] {
+  /// The operations to send to the shard's leader now, in this order. `credit` is how many messages the MQTT members
+  /// accept at once, or nil if none. Without `mayJoin`, a request to join stays for later, and sets `isWaitingToJoin`.
+  func nextOperations(
+    for shardIndex: Int, credit: Int?, freePlaces: Int? = nil, mayJoin: Bool = true, at now: Instant = .zero
+  ) -> [GroupOperation] {
     var membership = memberships[shardIndex]
     defer { memberships[shardIndex] = membership }
-    let credit = min(credit.map { $0 + membership.leasedToAbsent } ?? membership.held.count, GroupLimits.credit)
+    let ofWorkers =
+      membership.runningJobs + lastAttempts.count { self.shardIndex(of: $0) == shardIndex } + (freePlaces ?? 0)
+    let credit = min(min(credit ?? membership.held.count, GroupLimits.memberCredit) + ofWorkers, GroupLimits.credit)
     let members = min(self.members.count, GroupLimits.members)
     var operations = parts(of: exchange(&membership.acknowledged, with: [])).map { GroupOperation.acknowledge($0) }
-    if members == 0, membership.held.isEmpty { membership.mustReport = false }
+    if members == 0, membership.mustReport, membership.held.isEmpty {
+      membership.mustReport = leases.values.contains { $0.shardIndex == shardIndex }
+    }
     let isMember = members > 0 && !membership.isRefused
-    if membership.mustReport || (isMember && membership.reported ?? (0, 0) != (members, credit)) {
+    // A job from one shard takes a place that the other shards could fill too. Telling them would cost a request to
+    // each shard for each job, so they hear of it only when jobs have had to wait.
+    let lowersCredit = freePlaces == nil || membership.mustLowerCredit
+    let reported = membership.reported ?? (0, 0)
+    let hasChanged =
+      members != reported.members || credit > reported.credit || (credit < reported.credit && lowersCredit)
+    if membership.mustReport || (isMember && hasChanged) {
       guard mayJoin else {
         membership.isWaitingToJoin = true
         return operations
       }
       membership.mustReport = false
       if members > 0 { membership.reported = (members, credit) }
-      let holding = Array(membership.held.keys.sorted().prefix(GroupLimits.offsets))
-      operations.append(.join(GroupMembership(members: members, credit: credit, holding: holding)))
+      operations.append(.join(report(shardIndex, members: members, credit: credit, at: now)))
     }
+    membership.mustLowerCredit = false
     if isMember, expiry > membership.reportedExpiry {
       membership.reportedExpiry = expiry
       operations.append(.extendExpiry(seconds: expiry))
     }
     operations += exchange(&membership.handedOver, with: [])
+    operations += parts(of: exchange(&membership.delivered, with: [])).map { .delivered($0) }
     operations += parts(of: exchange(&membership.failed, with: [])).map { .countFailure($0) }
     operations += parts(of: exchange(&membership.released, with: [])).map { .release($0) }
     if members == 0, membership.reported?.members != 0 {
@@ -310,6 +339,15 @@ public final class SharedGroup {
     return operations
   }
 
+  private func report(_ shardIndex: Int, members: Int, credit: Int, at now: Instant) -> GroupMembership {
+    let leased = leases.filter { $0.value.shardIndex == shardIndex }.sorted { $0.key.offset < $1.key.offset }
+    let holding = Array(memberships[shardIndex].held.keys) + leased.filter(\.value.hasFailed).map(\.key.offset)
+    let running = leased.filter { !$0.value.hasFailed }.prefix(GroupLimits.credit)
+    return GroupMembership(
+      members: members, credit: credit, holding: Array(holding.sorted().prefix(GroupLimits.offsets)),
+      leases: running.map { $0.value.report(of: $0.key.offset, at: now) })
+  }
+
   private func parts(of offsets: [Offset]) -> [[Offset]] {
     stride(from: 0, to: offsets.count, by: GroupLimits.offsets).map {
       Array(offsets[$0..<min(offsets.count, $0 + GroupLimits.offsets)])
@@ -320,7 +358,7 @@ public final class SharedGroup {
   func handleReply(_ operation: GroupOperation, _ shardIndex: Int, _ refusal: ShardError?) -> Answer {
     switch operation {
     // The next request to join replaces them.
-    case .join where refusal == .split, .release where refusal == .split: break
+    case .join where refusal == .split, .release where refusal == .split, .delivered where refusal == .split: break
     case .join(let membership):
       guard membership.members > 0 else { break }
       guard refusal == nil else {
@@ -333,6 +371,7 @@ public final class SharedGroup {
       // There was no leader for a long time. The acknowledgement is repeated until a leader receives it.
       if refusal != nil { memberships[shardIndex].acknowledged += offsets }
     case .release(let offsets): if refusal != nil { memberships[shardIndex].released += offsets }
+    case .delivered(let offsets): if refusal != nil { memberships[shardIndex].delivered += offsets }
     case .extendExpiry(let seconds):
       guard refusal == nil else {
         memberships[shardIndex].reportedExpiry = 0
@@ -340,7 +379,7 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset, .countFailure, .reopen, .create, .changeLease, .dismiss: break
+    case .claim, .finish, .delete, .reset, .countFailure, .reopen, .create, .changeLeases, .dismiss, .fetch: break
     case .leave: if refusal != nil { memberships[shardIndex].reported = nil }
     }
     return .nothing
@@ -362,6 +401,7 @@ public final class SharedGroup {
     idleRounds += 1
     guard idleRounds > SharedGroup.idleRoundLimit else { return hasOutput }
     isStalled = true
+    for index in memberships.indices { memberships[index].mustLowerCredit = true }
     releaseQueue()
     return true
   }

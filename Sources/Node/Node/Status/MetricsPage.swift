@@ -201,6 +201,11 @@ struct MetricsPage {
       let metric = (counter.name.hasSuffix("_total") ? Metric.counter : Metric.gauge)(counter.name, counter.help)
       writer.write(metric, sum { $0.edge.plugins.counters[index].value }, labels)
     }
+    for (index, list) in (reports.first?.edge.plugins.lists ?? []).enumerated() {
+      let subjects = Set(reports.flatMap { $0.edge.plugins.lists[index].subjects }).sorted()
+      for subject in subjects { writer.write(.gauge(list.name, list.help), 1, [list.label: subject]) }
+      if subjects.isEmpty { writer.write(.gauge(list.name, list.help), 0, [list.label: ""]) }
+    }
   }
 
   private func refusedAccounts(_ writer: inout MetricsWriter) {

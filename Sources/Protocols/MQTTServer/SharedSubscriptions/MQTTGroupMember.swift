@@ -13,7 +13,7 @@ final class MQTTGroupMember: GroupMember {
 
   func credit(in group: SharedGroup) -> Int {
     session.sharedSubscriptions[group]?.subscription.qos == .atMostOnce
-      ? GroupLimits.credit : session.channel.window + session.channel.inFlightCount
+      ? GroupLimits.memberCredit : session.channel.window + session.channel.inFlightCount
   }
 
   /// Each shared subscription delivers on its own, independent of the client's other subscriptions.

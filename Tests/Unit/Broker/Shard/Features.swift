@@ -39,7 +39,7 @@ extension ShardCommand {
   static func deleteConsumer(name: String) -> Self { consumer(.delete(name: name)) }
   static func session(_ change: SessionChange) -> Self { .feature(.sessions, .value(change)) }
   static func openGroup(_ name: GroupName) -> Self { group(.open(name)) }
-  static func acknowledgeGroup(_ name: GroupName, _ ranges: [OffsetRange]) -> Self { group(.acknowledge(name, ranges)) }
+  static func acknowledgeGroup(_ name: GroupName, _ ranges: [OffsetRange]) -> Self { group(.markDone(name, ranges)) }
   static func claimGroup(_ name: GroupName, session: UInt64, _ offsets: [Offset]) -> Self {
     group(.claim(name, session: session, offsets))
   }

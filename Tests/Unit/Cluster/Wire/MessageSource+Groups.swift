@@ -7,18 +7,19 @@ extension MessageSource {
 
   mutating func groupOperations() -> [GroupOperation] {
     let offsets = (0..<random.below(5)).map { _ in offset() }
+    let jobs = offsets.map { JobAttempt($0, 2) }
     return [
       .join(
         GroupMembership(
           members: random.below(GroupLimits.members + 1),
           credit: random.below(GroupLimits.credit + 1), holding: offsets)),
-      .join(GroupMembership(members: 1, credit: 0)),
+      .join(GroupMembership(members: 1, credit: 0, leases: jobs.map { LeaseReport($0, keptFor: .seconds(3)) })),
       .leave(isPermanent: random.below(2) == 0), .acknowledge(offsets),
       .release(offsets), .claim(session: random.next(), offsets),
       .extendExpiry(seconds: UInt32(random.below(1000))),
       .countFailure(offsets), .reopen(offset()), .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
-      .create(after: offset()), .dismiss(worker: "w-1"), .changeLease(offset(), attempt: 2, .extend(.seconds(30))),
-      .changeLease(offset(), attempt: 1, .retry(after: .milliseconds(1500), reason: "busy")),
+      .create(after: offset()), .dismiss(worker: "w-1"), .changeLeases(jobs, .extend(.seconds(30))),
+      .changeLeases(jobs, .retry(after: .milliseconds(1500), reason: "busy")), .delivered(offsets), .fetch(offset()),
     ]
   }
 
@@ -29,9 +30,10 @@ extension MessageSource {
       .success(.blank), .failure(.overloaded), .failure(.notLeader(node())),
     ]
     let pushes: [GroupPush] = [
-      .assigned(group(), gap: gap, failures: [offset(): 3]), .finished(group(), [offset()]), .ended(group()),
-      .assigned(group(), gap: nil, failures: [Offset(4): 1], retried: [Offset(4)]),
-      .leaseChanged(group(), offset(), attempt: 3, .release), .dismissed(group(), worker: "w-1"),
+      .assigned(group(), gap: gap), .finished(group(), [offset()]), .ended(group()),
+      .assigned(group(), gap: nil, repeats: [RepeatedJob(JobAttempt(Offset(4), 2), isSuspect: true)]),
+      .limitReached(group(), jobs: 256), .leasesChanged(group(), [JobAttempt(offset(), 3)], .release),
+      .dismissed(group(), worker: "w-1"),
     ]
     let pieces = [records(2, from: 5), records(1, from: 12)]
     return results.map { .answer(FeatureAnswer(shard: shard(), ticket: ticket(), result: $0)) }

@@ -151,8 +151,10 @@ final class ModelShard {
     return groupRequests
   }
 
-  func answerGroup(_ ticket: Ticket, _ refusal: ShardError?) {
-    let result: Result<GroupAnswer, ShardError> = refusal.map { .failure($0) } ?? .success(.blank)
+  func answerGroup(_ ticket: Ticket, _ refusal: ShardError?, lost: [LostJob] = []) {
+    var answer = GroupAnswer.blank
+    answer.lost = lost
+    let result: Result<GroupAnswer, ShardError> = refusal.map { .failure($0) } ?? .success(answer)
     outbox.append(.answer(FeatureAnswer(shard: id, ticket: ticket, result: result)))
   }
 

@@ -1,86 +1,82 @@
 import Core
-import FeatureKit
 import ShardAPI
 import Testing
 
 @testable import ConsumerGroups
 
-/// A leader and one worker that has one message at a time. The messages have even offsets.
-private struct Group {
-  static let (eve, ann): (UInt64, UInt64) = (1, 2)
-
-  private let edge = EdgeIdentity(1)
-  private let name = GroupName(name: Bytes("g"), filter: try! Filter("#"))
-  private var table = GroupTable()
-  private var assignments = GroupAssignments()
-  private let log: [(offset: Offset, publisher: UInt64)]
-  private(set) var largestRangeCount = 0
-
-  init(_ publishers: [UInt64]) {
-    log = publishers.enumerated().map { (Offset(UInt64(2 * $0 + 2)), $1) }
-    _ = table.apply(.open(name), at: .zero, time: .blank)
-    assignments.join(edge, GroupMembership(members: 1, credit: 1))
-  }
-
-  private var progress: GroupProgress { table[name]! }
-  var isDone: Bool { log.allSatisfy { progress.isDone($0.offset) } }
-
-  private func messages(after offset: Offset) -> ArraySlice<(offset: Offset, publisher: UInt64)> {
-    log[Int(offset.value / 2)...]
-  }
-
-  private mutating func next() -> (offset: Offset, publisher: UInt64)? {
-    let (progress, committed) = (progress, log[log.count - 1].offset)
-    func isAssigned(_ decision: GroupAssignments.Decision) -> Bool { decision == .assign(EdgeIdentity(1)) }
-    for isSecondTry in [false, true] {
-      for message in messages(after: assignments.position) {
-        let decision = assignments.offer(
-          message.offset, bytes: 1, publisher: message.publisher, isDone: progress.isDone(message.offset))
-        if isAssigned(decision) { return message }
-        if decision == .wait { break }
-      }
-      guard !isSecondTry, let start = assignments.beginOvertaking(progress, committed: committed) else { continue }
-      for message in messages(after: start) {
-        let decision = assignments.offerAhead(message.offset, bytes: 1, publisher: message.publisher, progress)
-        if isAssigned(decision) { return message }
-      }
-      assignments.finishPageAhead(at: committed, committed: committed)
-    }
-    return nil
-  }
-
-  /// The worker gives up Eve's messages, and finishes the others. Returns their publishers in that order.
-  mutating func work() -> [UInt64] {
-    var order: [UInt64] = []
-    while let message = next() {
-      order.append(message.publisher)
-      if message.publisher == Self.eve { assignments.countFailure(of: [message.offset]) }
-      assignments.acknowledge([message.offset])
-      let ranges = assignments.removeDone(cursor: progress.cursor)
-      _ = table.apply(.acknowledge(name, ranges), at: .zero, time: .blank)
-      largestRangeCount = max(largestRangeCount, progress.doneRanges.count)
-    }
-    return order
-  }
-}
-
 @Suite("The messages of others overtake those of a publisher whose messages fail") struct OvertakingTests {
+  private let eve: UInt64 = 1
+  private let ann: UInt64 = 2
+
   private func messages(_ count: Int, of publisher: UInt64) -> [UInt64] { Array(repeating: publisher, count: count) }
 
-  @Test("Good messages wait for three bad ones, however many there are, and each message is delivered once")
+  /// A group with one worker that has one job at a time. The messages have even offsets.
+  private func leader(_ publishers: [UInt64]) -> GroupLeader {
+    let leader = GroupLeader()
+    leader.isMessage = { $0 % 2 == 0 }
+    leader.publisher = { publishers[Int($0 / 2) - 1] }
+    leader.join(1, credit: 1)
+    return leader
+  }
+
+  /// The worker gives up Eve's jobs, and finishes the others. Returns their publishers in that order.
+  private func work(_ publishers: [UInt64]) -> (order: [UInt64], mostRanges: Int) {
+    let (leader, end) = (leader(publishers), UInt64(2 * publishers.count))
+    var result = (order: [UInt64](), mostRanges: 0)
+    while let offset = leader.assign(upTo: end)[1]?.first, let publisher = leader.publisher(offset) {
+      result.order.append(publisher)
+      if publisher == eve { leader.assignments.countFailure(of: [Offset(offset)], from: nil, at: .zero) }
+      leader.acknowledge([offset])
+      leader.write()
+      result.mostRanges = max(result.mostRanges, leader.progress.doneRanges.count)
+    }
+    #expect(leader.progress.cursor == Offset(end))
+    return result
+  }
+
+  @Test("Good messages wait only until the search has found them, however many bad ones there are")
   func flood() {
-    var group = Group(messages(2000, of: Group.eve) + messages(200, of: Group.ann))
-    let order = group.work()
-    #expect(order == messages(3, of: Group.eve) + messages(200, of: Group.ann) + messages(1997, of: Group.eve))
-    #expect(group.isDone && group.largestRangeCount == 1)
+    let (order, mostRanges) = work(messages(2000, of: eve) + messages(200, of: ann))
+    // The fourth bad message gets the place that is free while the search begins.
+    #expect(order == messages(4, of: eve) + messages(200, of: ann) + messages(1996, of: eve))
+    #expect(mostRanges == 1)
   }
 
   @Test("A publisher that gives way is not starved by a backlog")
   func backlog() {
-    var group = Group(messages(10, of: Group.eve) + messages(1000, of: Group.ann))
-    let order = group.work()
-    #expect(order.dropFirst(Overtaking.failuresToDeprioritize).firstIndex(of: Group.eve) == 3 + Overtaking.maximumInRow)
-    #expect(order.count == 1010 && group.isDone)
+    let order = work(messages(10, of: eve) + messages(1000, of: ann)).order
+    #expect(order.dropFirst(Overtaking.failuresToDeprioritize).firstIndex(of: eve) == 3 + Overtaking.maximumInRow)
+    #expect(order.count == 1010)
+  }
+
+  @Test("The worker does not wait while the leader searches a long backlog for other publishers")
+  func searching() {
+    let leader = leader(messages(100_000, of: eve))
+    for _ in 0..<10 {
+      #expect(leader.assign(upTo: 200_000, rounds: 2).count == 1)
+      leader.delivered.forEach { leader.retry($0, after: .seconds(60)) }
+    }
+    #expect(leader.assignments.overtaking.isActive && leader.pagesRead < 20)
+  }
+
+  @Test("A job that has overtaken counts its attempts like any other")
+  func attempts() {
+    let leader = leader(messages(50, of: eve) + messages(1, of: ann))
+    var attempts: [Int] = []
+    while attempts.count < 3, !leader.assign(upTo: 102).isEmpty {
+      let job = leader.delivered[0]
+      if job.publisher == ann { attempts.append(job.attempt) }
+      leader.retry(job, after: job.publisher == ann ? .zero : .seconds(60))
+    }
+    #expect(attempts == [1, 2, 3] && leader.assignments.scanned < Offset(100))
+  }
+
+  @Test("A publisher whose failing jobs have filled the group cannot stop the others")
+  func fullGroup() {
+    let leader = leader(messages(50, of: eve) + messages(1, of: ann))
+    leader.assignments.jobLimit = 10
+    while leader.assign(upTo: 100)[1] != nil { leader.retry(leader.delivered[0], after: .seconds(60)) }
+    #expect(leader.assignments.isFull && leader.assign(upTo: 102) == [1: [102]])
   }
 
   @Test("The failures of a bounded number of publishers are counted")

@@ -10,7 +10,7 @@ import Testing
 
 extension AddressedReply {
   fileprivate var push: (value: GroupPush, pieces: [Bytes])? { reply.pushed(as: GroupPush.self) }
-  fileprivate var gap: ReadGap? { if case .assigned(_, let gap, _, _) = push?.value { gap } else { nil } }
+  fileprivate var gap: ReadGap? { if case .assigned(_, let gap, _) = push?.value { gap } else { nil } }
   fileprivate var finished: [Offset]? { if case .finished(_, let offsets) = push?.value { offsets } else { nil } }
 }
 

@@ -89,7 +89,10 @@ import Testing
     var (state, log) = try stateWithGroup()
     var ranges: [OffsetRange] = []
     for number in 1...UInt64(GroupLimits.doneRanges) { ranges.append(range(number * 2 + 1, number * 2 + 1)) }
-    #expect(try state.apply(log.command([.acknowledgeGroup(group, ranges)])) == [.done])
+    for start in stride(from: 0, to: ranges.count, by: GroupLimits.rangesPerCommand) {
+      let part = Array(ranges[start..<start + GroupLimits.rangesPerCommand])
+      #expect(try state.apply(log.command([.acknowledgeGroup(group, part)])) == [.done])
+    }
     let more = Offset(ranges.last!.last.value + 10)
     #expect(
       try state.apply(log.command([.acknowledgeGroup(group, [OffsetRange(first: more, last: more)])])) == [
@@ -102,6 +105,18 @@ import Testing
     let last = GroupName(name: Bytes("last"), filter: group.filter)
     #expect(try state.apply(log.command([.openGroup(last), .openGroup(group)])) == [.refused(.quotaExceeded), .done])
     #expect(try state.apply(log.command([.acknowledgeGroup(last, [range(1, 2)])])) == [.done])
+  }
+
+  @Test("The commands of release 0.6.0 keep their limit of 4,096 ranges, so that a replay has the same outcome")
+  func oldLimit() {
+    var table = GroupTable()
+    func refusal(_ command: GroupCommand) -> ShardError? { table.apply(command, at: .zero, time: .blank).refusal }
+    let ranges = (1...4096 as ClosedRange<UInt64>).map { range($0 * 4, $0 * 4 + 2) }
+    #expect(refusal(.open(group)) == nil && refusal(.acknowledge(group, ranges)) == nil)
+    #expect(refusal(.acknowledge(group, [range(20_000, 20_000)])) == .overloaded)
+    #expect(refusal(.reopen(group, Offset(5))) == .overloaded)
+    #expect(refusal(.markDone(group, [range(20_000, 20_000)])) == nil && refusal(.markUndone(group, Offset(5))) == nil)
+    #expect(table[group]?.doneRanges.count == 4098)
   }
 
   @Test("A snapshot contains the groups in a fixed order and restores them")

@@ -49,8 +49,8 @@ import Testing
       case .acknowledge(let offsets): "acknowledge \(offsets.map(\.value))"
       case .release(let offsets): "release \(offsets.map(\.value))"
       case .finish(let offsets): "finish \(offsets.map(\.value))"
-      case .changeLease(let offset, let attempt, .extend(let time)):
-        "extend \(offset.value), attempt \(attempt), by \(time.milliseconds / 1000)"
+      case .changeLeases(let jobs, .extend(let time)):
+        "extend \(jobs.map(\.offset.value)), attempt \(jobs.map(\.attempt)), by \(time.milliseconds / 1000)"
       default: nil
       }
     }
@@ -106,7 +106,7 @@ import Testing
   func attempt(transport: String) throws {
     let client = try connect(transport)
     let offsets = ["job1", "job2"].map { harness.publish("orders/1", $0, settling: false).offset }
-    shard.push(.assigned(group, gap: nil, failures: [offsets[1]: 4]), offsets)
+    shard.push(.assigned(group, gap: nil, repeats: [RepeatedJob(JobAttempt(offsets[1], 5), isSuspect: false)]), offsets)
     harness.settle()
     harness.advance(by: .milliseconds(100))
     let text = String(decoding: client.received, as: UTF8.self)
@@ -117,8 +117,8 @@ import Testing
   func extended() throws {
     let client = try connect("application/x-ndjson")
     let offsets = try assign("job1", "job2")
-    shard.push(.leaseChanged(group, offsets[0], attempt: 1, .extend(.seconds(10))))
-    shard.push(.leaseChanged(group, offsets[1], attempt: 2, .extend(.seconds(10))))
+    shard.push(.leasesChanged(group, [JobAttempt(offsets[0], 1)], .extend(.seconds(10))))
+    shard.push(.leasesChanged(group, [JobAttempt(offsets[1], 2)], .extend(.seconds(10))))
     harness.advance(by: .seconds(5))
     #expect(reports() == ["release [2]"])
     try fixture.setRules("anyone subscribe news/#")
@@ -128,13 +128,82 @@ import Testing
     #expect(reports() == ["release [1]"])
   }
 
-  @Test("An edge that stops asks the leader to keep the messages of its workers")
+  @Test("An edge that stops asks the leader to keep the jobs of its workers, and reports them to a new leader")
   func handsOver() throws {
     _ = try connect("application/x-ndjson")
     _ = try assign("job1")
     harness.edge.drain(over: .zero)
     harness.settle()
-    #expect(reports() == ["extend 1, attempt 1, by 3", "release [1]"])
+    #expect(reports() == ["extend [1], attempt [1], by 3"])
+    shard.attachAgain()
+    harness.settle()
+    #expect(joins().last?.leases == [LeaseReport(JobAttempt(Offset(1), 1), keptFor: .seconds(3))])
+  }
+
+  private func joins() -> [GroupMembership] {
+    shard.drainGroupRequests().compactMap { if case .join(let join) = $0.operation { join } else { nil } }
+  }
+
+  private func stream(_ parameters: String = "") throws -> TestClient {
+    try harness.connect(sending: request(Self.path + parameters, "Accept: application/x-ndjson", bearer))
+  }
+
+  private func holding(_ offsets: UInt64...) -> String {
+    offsets.map { "&holding=\(Position(shard.id, Offset($0))):1:orders/1" }.joined()
+  }
+
+  @Test(
+    "The jobs that a worker names when it joins count against its limit, except for those that it is told it has lost")
+  func claims() throws {
+    shard.repliesToGroups = false
+    let client = try stream(holding(7, 8))
+    for request in shard.drainGroupRequests() {
+      if case .join(let join) = request.operation {
+        #expect(join.leases.map(\.job.offset.value) == [7, 8] && join.leases.allSatisfy(\.isClaim) && join.credit == 2)
+      }
+      shard.answerGroup(request.ticket, nil, lost: [LostJob(JobAttempt(Offset(8), 1), .attemptOver)])
+    }
+    harness.settle()
+    shard.push(
+      .assigned(group, gap: nil), ["job1", "job2"].map { harness.publish("orders/1", $0, settling: false).offset })
+    harness.settle()
+    #expect(jobs(of: client) == ["job1"])
+    let lost = #"{"position":"\#(Position(shard.id, Offset(8)))","attempt":1,"reason":"attempt-over"}"#
+    #expect(String(decoding: client.received, as: UTF8.self).contains(lost))
+  }
+
+  @Test("A claim that no leader has confirmed is neither acknowledged nor dead-lettered by the edge")
+  func unconfirmedClaim() throws {
+    shard.repliesToGroups = false
+    let client = try harness.connect(sending: String(TestClient.upgrade.dropLast()) + bearer + "\r\n\r\n")
+    let positions = [7, 8].map { Position(shard.id, Offset($0)) }
+    let claims = positions.map { #""\#($0):1:orders/1""# }.joined(separator: ",")
+    client.sendFrame(String(Self.subscribe.dropLast()) + #","attempts":1,"holding":[\#(claims)]}"#)
+    client.sendFrame(#"{"op":"ack","id":"w","position":"\#(positions[0])"}"#)
+    harness.settle()
+    harness.advance(by: .seconds(5))
+    #expect(reports() == ["finish [7]", "release [7, 8]"])
+  }
+
+  @Test("A job for which all workers here are too busy goes back within half a second, and the shard sends no more")
+  func busyWorkers() throws {
+    _ = try stream()
+    _ = try assign("job1", "job2", "job3")
+    for _ in 0..<2 { harness.advance(by: .milliseconds(250)) }
+    #expect(reports() == ["release [3]"])
+  }
+
+  @Test("One worker is emptied for the last attempt of a job that may crash it, and the other worker goes on")
+  func lastAttempt() throws {
+    let clients = [try stream("&attempts=2"), try stream("&attempts=2")]
+    let running = try assign("long", "long")
+    let offsets = ["job1", "job2", "job3"].map { harness.publish("orders/1", $0, settling: false).offset }
+    shard.push(.assigned(group, gap: nil, repeats: [RepeatedJob(JobAttempt(offsets[0], 2), isSuspect: true)]), offsets)
+    harness.settle()
+    #expect(Set(clients.map(jobs)) == [[], ["job2"]])
+    shard.push(.finished(group, running))
+    harness.settle()
+    #expect(Set(clients.map(jobs)) == [["job1"], ["job2", "job3"]])
   }
 
   @Test("A WebSocket that loses the permission for its group continues with its other subscriptions")
@@ -173,9 +242,10 @@ import Testing
       request("/v1/groups/g?topic=orders/1", method: "DELETE", writer), post(ack, other, bearer),
       post(ack, #"{"positions":[]}"#, bearer), request(Self.path + "&last=1", bearer),
       request(Self.path + "&ack=auto", bearer), request(Self.path + "&topic=orders/2", bearer),
-      request("/v1/events?group=a/b&topic=orders/1", bearer),
+      request("/v1/events?group=a/b&topic=orders/1", bearer), request(Self.path + "&holding=0.1:1:orders/2", bearer),
+      request(Self.path + "&holding=0.1", bearer),
     ]
-    #expect(try requests.map(fixture.status) == [401, 403, 403, 403, 400, 400, 400, 400, 400, 400])
+    #expect(try requests.map(fixture.status) == [401, 403, 403, 403, 400, 400, 400, 400, 400, 400, 400, 400])
     #expect(harness.shards.flatMap { $0.drainGroupRequests() }.isEmpty)
     shard.refusal = .quotaExceeded
     #expect(try fixture.status(request(Self.path, bearer)) == 403)

@@ -1,0 +1,194 @@
+public import Core
+internal import EdgeKit
+internal import ShardAPI
+
+/// How a worker names one delivery of a job.
+public struct JobName: Sendable, Hashable {
+  public let position: Position
+  public let attempt: Int
+
+  public init(_ position: Position, attempt: Int) {
+    self.position = position
+    self.attempt = attempt
+  }
+}
+
+/// A job that a worker at this edge has, and the time at which it is delivered again unless it is acknowledged.
+///
+/// A lease has no copy of the message. So large jobs use no memory while they run, and a worker that comes from another
+/// edge can get its leases here just by naming its jobs.
+struct WorkerLease {
+  enum State: Equatable {
+    /// The worker has named the job when it joined, and the leader has not confirmed that yet.
+    case claimed
+    /// The lease also ends with the worker's connection.
+    case delivered
+    /// The lease lasts to its end, and the leader knows that end.
+    case extended
+    /// The last attempt has failed. The job stays with this edge until its copy is in the dead-letter queue.
+    case failed(reason: String)
+  }
+
+  enum End {
+    case acknowledged
+    case finishedElsewhere
+    /// The time is over, or the connection has ended.
+    case abandoned
+    /// The worker has given the job back through the leader, which has counted the attempt.
+    case retried(reason: String)
+    case released
+  }
+
+  let worker: GroupWorker
+  /// It decides which shard has the job after a split.
+  let topic: Topic
+  let attempt: Int
+  var shardIndex: Int
+  private(set) var state: State
+  private(set) var end: Instant
+  /// The size of the message, while the leader still counts it towards `GroupLimits.creditBytes`.
+  var countedBytes = 0
+
+  var hasFailed: Bool { if case .failed = state { true } else { false } }
+
+  mutating func confirm() { if state == .claimed { state = .extended } }
+
+  mutating func extend(until time: Instant) {
+    precondition(!hasFailed, "the attempt is over")
+    state = .extended
+    end = time
+  }
+
+  mutating func shorten(to time: Instant) {
+    precondition(state == .delivered, "the leader keeps the job until the lease ends")
+    end = min(end, time)
+  }
+
+  mutating func fail(reason: String) {
+    precondition(!hasFailed, "the attempt is over")
+    state = .failed(reason: reason)
+  }
+
+  func report(of offset: Offset, at now: Instant) -> LeaseReport {
+    LeaseReport(
+      JobAttempt(offset, attempt), keptFor: state == .delivered ? nil : max(.zero, end - now),
+      isClaim: state == .claimed)
+  }
+}
+
+extension GroupService {
+  /// Gives a worker the leases of the jobs that it has named, and asks their leaders to confirm that. A job that is
+  /// certainly not the worker's is reported at once.
+  func takeOver(_ held: [GroupWorker.HeldJob], for worker: GroupWorker, in group: SharedGroup) {
+    for job in held {
+      let shard = edge.shard(of: job.topic.bytes)
+      guard edge.shardMap.holds(job.name.position, in: shard), let index = group.shardIndex(of: shard) else {
+        worker.lose(job.name, .notInProgress)
+        continue
+      }
+      let position = edge.shardMap.position(shard, job.name.position.offset)
+      let earlier = group.leases[position]
+      guard earlier?.hasFailed != true,
+        earlier?.attempt ?? group.queuedAttempt(at: position) ?? job.name.attempt == job.name.attempt
+      else {
+        worker.lose(job.name, .attemptOver)
+        continue
+      }
+      group.removeQueued(at: [position])
+      // The edge's own word on the topic is worth more than the worker's.
+      var lease = WorkerLease(
+        worker: worker, topic: earlier?.topic ?? job.topic, attempt: job.name.attempt,
+        shardIndex: earlier?.shardIndex ?? index, state: .claimed, end: edge.now + worker.options.ackWait)
+      lease.countedBytes = earlier?.countedBytes ?? 0
+      group.removeLease(at: position)
+      group.add(lease, at: position)
+      group.memberships[lease.shardIndex].mustReport = true
+    }
+  }
+
+  /// Follows the leader's answer to the leases that a request to join has listed.
+  func settle(_ reported: [LeaseReport], lost: [LostJob], at shard: ShardID, in group: SharedGroup) {
+    for loss in lost {
+      let name = JobName(edge.shardMap.position(shard, loss.job.offset), attempt: loss.job.attempt)
+      guard let lease = group.lease(of: name) else { continue }
+      endLease(of: name.position, in: group, .released)
+      lease.worker.lose(name, loss.reason)
+    }
+    for report in reported where report.isClaim {
+      let name = JobName(edge.shardMap.position(shard, report.job.offset), attempt: report.job.attempt)
+      if group.lease(of: name) != nil { group.leases[name.position]?.confirm() }
+    }
+  }
+
+  /// Follows a change that the leader has accepted.
+  func apply(_ change: LeaseChange, to name: JobName, in group: SharedGroup) {
+    guard group.lease(of: name) != nil else {
+      // The leader has assigned the job again before it heard of the worker that still had it.
+      if case .extend = change { return }
+      guard group.queuedAttempt(at: name.position) == name.attempt else { return }
+      group.removeQueued(at: [name.position]).forEach(group.release)
+      return schedule(group)
+    }
+    switch change {
+    case .extend(let time): group.leases[name.position]?.extend(until: edge.now + time)
+    case .retry(_, let reason): endLease(of: name.position, in: group, .retried(reason: reason))
+    case .release: endLease(of: name.position, in: group, .released)
+    }
+  }
+
+  /// Ends a lease. A released job goes back to its shard instead of to another local member, because only the shard
+  /// knows all acknowledgements.
+  func endLease(of position: Position, in group: SharedGroup, _ end: WorkerLease.End) {
+    guard let lease = group.leases[position] else { return }
+    if !lease.worker.hasLeft { group.isStalled = false }
+    schedule(group)
+    let allowed = lease.worker.options.attempts
+    let wasLastAttempt = allowed > 0 && lease.attempt >= allowed
+    switch end {
+    case .acknowledged: group.memberships[lease.shardIndex].acknowledged.append(position.offset)
+    case .finishedElsewhere: break
+    // A client must not be able to fill the dead-letter queue with jobs that it has only named.
+    case .abandoned where lease.state != .claimed:
+      // The last attempt counts too, because it tells the leader whose messages fail.
+      group.memberships[lease.shardIndex].failed.append(position.offset)
+      if wasLastAttempt { return giveUp(position, of: group, reason: "No worker has acknowledged it in time.") }
+      group.memberships[lease.shardIndex].released.append(position.offset)
+    case .retried(let reason) where wasLastAttempt: return giveUp(position, of: group, reason: reason)
+    case .abandoned, .retried, .released: group.memberships[lease.shardIndex].released.append(position.offset)
+    }
+    group.removeLease(at: position)
+  }
+
+  /// Asks the leader to keep a job for its worker, because this edge stops. The edge keeps the lease too, and reports it
+  /// to each new leader until the worker has named the job elsewhere.
+  func handOver(_ position: Position, in group: SharedGroup) {
+    guard let lease = group.leases[position], lease.state == .delivered else { return }
+    group.leases[position]?.extend(until: lease.end)
+    group.memberships[lease.shardIndex].handedOver.append(
+      .changeLeases([JobAttempt(position.offset, lease.attempt)], .extend(max(.zero, lease.end - edge.now))))
+    schedule(group)
+  }
+
+  /// Ends the leases that are due, and serves workers whose connections were full.
+  func maintainWorkers(of group: SharedGroup) {
+    let now = edge.now
+    for position in group.leases.filter({ !$0.value.hasFailed && $0.value.end <= now }).keys.inOrder {
+      endLease(of: position, in: group, .abandoned)
+    }
+    if edge.isDraining {
+      for position in group.leases.filter(\.value.worker.hasLeft).keys.inOrder { handOver(position, in: group) }
+    }
+    for index in group.memberships.indices where group.memberships[index].countedBytes > 0 {
+      group.reportDeliveries(index)
+      schedule(group)
+    }
+    guard group.isStalled || !group.queue.isEmpty || !group.lastAttempts.isEmpty else { return }
+    if group.workers.contains(where: { $0.hasRoom && edge.client($0.key)?.hasRoomForGroupMessage == true }) {
+      resume(group)
+    }
+  }
+}
+
+extension Sequence<Position> {
+  var inOrder: [Position] { sorted { ($0.shard.value, $0.offset) < ($1.shard.value, $1.offset) } }
+}

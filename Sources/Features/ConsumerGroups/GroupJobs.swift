@@ -1,0 +1,109 @@
+internal import Core
+internal import ShardAPI
+
+/// The unfinished jobs of one group in one shard, in the order of the log, with a list for each `GroupJob.Place`.
+///
+/// Every change goes through `insert`, `update` or `remove`, which keep the lists right. So finding the next due job,
+/// or finishing one, does not look at the thousands that wait for a retry.
+struct GroupJobs {
+  /// What is assigned to one edge.
+  struct Load: Equatable {
+    var count = 0
+    var bytes = 0
+  }
+
+  private struct Timer: Equatable {
+    let end: Instant
+    let offset: Offset
+  }
+
+  /// Sorted by offset.
+  private(set) var all: [GroupJob] = []
+  /// For lookups only.
+  private var loads: [EdgeIdentity: Load] = [:]
+  /// The timer that ends first is the last one.
+  private var timers: [Timer] = []
+  /// Both are sorted.
+  private(set) var returned: [Offset] = []
+  private(set) var retries: [Offset] = []
+
+  var count: Int { all.count }
+
+  func load(of edge: EdgeIdentity) -> Load { loads[edge] ?? Load() }
+
+  /// The index of the first job at this offset or after it.
+  func index(from offset: Offset) -> Int { all.lowerBound { $0.offset < offset } }
+
+  private func index(of offset: Offset) -> Int? {
+    let index = index(from: offset)
+    return index < all.count && all[index].offset == offset ? index : nil
+  }
+
+  subscript(offset: Offset) -> GroupJob? { index(of: offset).map { all[$0] } }
+
+  func offsets(at edge: EdgeIdentity) -> [Offset] {
+    loads[edge] == nil ? [] : all.lazy.filter { $0.edge == edge }.map(\.offset)
+  }
+
+  mutating func insert(_ job: GroupJob) {
+    precondition(index(of: job.offset) == nil, "the job exists")
+    all.insert(job, at: index(from: job.offset))
+    list(job)
+  }
+
+  /// The job must exist.
+  @discardableResult mutating func update<Value>(_ offset: Offset, _ change: (inout GroupJob) -> Value) -> Value {
+    guard let index = index(of: offset) else { preconditionFailure("there is no such job") }
+    unlist(all[index])
+    let value = change(&all[index])
+    list(all[index])
+    return value
+  }
+
+  @discardableResult mutating func remove(_ offset: Offset) -> GroupJob? {
+    guard let index = index(of: offset) else { return nil }
+    unlist(all[index])
+    return all.remove(at: index)
+  }
+
+  mutating func endTimers(at now: Instant) {
+    while let timer = timers.last, timer.end <= now { update(timer.offset) { $0.endTimer() } }
+  }
+
+  /// Frees the memory of a peak, which no longer counts towards the owner's quota.
+  mutating func shrink() {
+    guard all.capacity > 4 * max(all.count, GroupLimits.memberCredit) else { return }
+    (all, timers, returned, retries) = (all.map(\.self), timers.map(\.self), returned.map(\.self), retries.map(\.self))
+  }
+
+  private mutating func list(_ job: GroupJob) {
+    assert(job.edge != nil || job.bytes == 0, "a job without an edge has no copy")
+    switch job.place {
+    case .edge(let edge):
+      loads[edge, default: Load()].count += 1
+      loads[edge, default: Load()].bytes += job.bytes
+    case .timer(let end): timers.insert(Timer(end: end, offset: job.offset), at: timerIndex(end, job.offset))
+    case .returned: returned.insert(job.offset, at: returned.lowerBound { $0 < job.offset })
+    case .retries: retries.insert(job.offset, at: retries.lowerBound { $0 < job.offset })
+    }
+  }
+
+  private mutating func unlist(_ job: GroupJob) {
+    let removed: Offset
+    switch job.place {
+    case .edge(let edge):
+      let load = Load(count: load(of: edge).count - 1, bytes: load(of: edge).bytes - job.bytes)
+      precondition(load.count > 0 ? load.bytes >= 0 : load == Load(), "the edge's load does not match its jobs")
+      loads[edge] = load.count > 0 ? load : nil
+      return
+    case .timer(let end): removed = timers.remove(at: timerIndex(end, job.offset)).offset
+    case .returned: removed = returned.remove(at: returned.lowerBound { $0 < job.offset })
+    case .retries: removed = retries.remove(at: retries.lowerBound { $0 < job.offset })
+    }
+    precondition(removed == job.offset, "the job is not in the list for its state")
+  }
+
+  private func timerIndex(_ end: Instant, _ offset: Offset) -> Int {
+    timers.lowerBound { ($0.end, $0.offset) > (end, offset) }
+  }
+}
