@@ -43,7 +43,7 @@ struct Module {
 }
 
 let modules: [Module] = [
-  Module(path: "Sources/Base/Core", kind: .pure, heat: .hot, imports: ["CChecksum"]),
+  Module(path: "Sources/Base/Core", kind: .pure, heat: .hot, imports: ["CISAL"]),
   Module(path: "Sources/Base/Clocks", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Base/Hosting", kind: .pure, heat: .hot, imports: ["Core", "Clocks"]),
   Module(path: "Sources/Base/JSON", kind: .pure, isMemorySafe: true, imports: ["Core"]),
@@ -52,7 +52,7 @@ let modules: [Module] = [
   Module(path: "Sources/Protocols/Codecs/SSE", kind: .pure, heat: .hot, isMemorySafe: true, imports: ["Core"]),
   Module(
     path: "Sources/Protocols/Codecs/WebSocket", kind: .pure, isMemorySafe: true,
-    imports: ["Core", "HTTP", "CZlib", "COpenSSL"]),
+    imports: ["Core", "HTTP", "CISAL", "CZlib", "COpenSSL"]),
   Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, heat: .busy, isMemorySafe: true, imports: ["Core"]),
   Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
@@ -145,7 +145,7 @@ let modules: [Module] = [
       "Core", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "Consumers", "MQTTSessions", "ConsumerGroups",
       "HTTP",
       "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection", "Clocks", "Reading", "MQTT",
-      "Webhooks", "Failures", "CZlib",
+      "Webhooks", "Failures", "WebSocket",
     ]),
   Module(
     path: "Sources/Broker/Replica", kind: .pure, heat: .hot,
@@ -281,9 +281,11 @@ func dependencies(_ names: [String]) -> [Target.Dependency] {
 }
 
 let cTargets: [Target] =
-  ["CLinux", "CChecksum", "CWeb"].map {
+  ["CLinux", "CWeb"].map {
     .target(name: $0, path: "Sources/System/C/\($0)", cSettings: [.define("_GNU_SOURCE")])
   } + [
+    .systemLibrary(
+      name: "CISAL", path: "Sources/System/C/CISAL", pkgConfig: "libisal", providers: [.apt(["libisal-dev"])]),
     .systemLibrary(name: "CZlib", path: "Sources/System/C/CZlib", pkgConfig: "zlib", providers: [.apt(["zlib1g-dev"])]),
     .systemLibrary(
       name: "CNGHTTP2", path: "Sources/System/C/CNGHTTP2", pkgConfig: "libnghttp2",

@@ -2,7 +2,7 @@
 FROM swift:6.3-bookworm
 COPY packages /tmp/packages
 RUN apt-get update && apt-get install -y --no-install-recommends \
-    zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev libpq-dev pkg-config libmimalloc2.0 curl \
+    libisal-dev zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev libpq-dev pkg-config libmimalloc2.0 curl \
     $(sed -n '/^# For the short run:/,/^#/{/^#/!p}' /tmp/packages)
 # The clone belongs to the user of the host.
 RUN git config --system safe.directory '*'

@@ -4,7 +4,7 @@
 
 # The Debian packages that a build needs.
 # shellcheck disable=SC2034 # The scripts use it.
-build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev libpq-dev pkg-config libmimalloc2.0)
+build_packages=(libisal-dev zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev libpq-dev pkg-config libmimalloc2.0)
 
 # Chooses one of the builds of Package.swift. Each has its own folder, so that switching between them compiles nothing.
 choose_build() { # quick | checked | release

@@ -10,7 +10,7 @@ ARG BASE=debian:bookworm-slim
 ARG PROGRAM=compiled
 
 FROM ${SWIFT} AS compiled
-RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libmimalloc2.0 libnghttp2-dev libpq-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libisal-dev libmimalloc2.0 libnghttp2-dev libpq-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
 COPY . /build
 # The compiler is a fifth faster with this allocator, as in cluster/lib.sh.
 RUN cd /build && LD_PRELOAD=libmimalloc.so.2 MIMALLOC_LARGE_OS_PAGES=1 \
@@ -24,7 +24,7 @@ COPY . /
 FROM ${PROGRAM} AS program
 
 FROM ${BASE}
-RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libcurl4 libnghttp2-14 libpq5 libssl3 libstdc++6 zlib1g && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates libcurl4 libisal2 libnghttp2-14 libpq5 libssl3 libstdc++6 zlib1g && rm -rf /var/lib/apt/lists/* \
  && useradd --uid 7400 --no-create-home --home-dir /nonexistent --shell /usr/sbin/nologin tidings \
  && install -d -o tidings -g tidings -m 0700 /var/lib/tidings
 COPY --from=program /program /usr/local

@@ -64,7 +64,7 @@ def test_checksums(release):
         each["name"]: each["components"]
         for each in json.loads(next(release.glob("*.cdx.json")).read_text())["components"]
     }
-    assert {"swift-runtime", "libssl3", "zlib1g"} <= {each["name"] for each in files["tidings-tarball"]}
+    assert {"swift-runtime", "libisal2", "libssl3", "zlib1g"} <= {each["name"] for each in files["tidings-tarball"]}
 
 
 def test_modes(release):

@@ -1,9 +1,9 @@
 internal import CWeb
-internal import CZlib
 internal import Core
 internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
+internal import WebSocket
 
 /// A static file that a node serves to browsers: the dashboard, or the client library for any web page. They load
 /// nothing from other servers.
@@ -75,26 +75,8 @@ final class WebPage {
   }
 
   private static func gzip(_ file: UnsafeRawBufferPointer) -> Bytes {
-    // Adding 16 to the bits of the window selects the format gzip.
-    let (windowBits, memoryLevel): (Int32, Int32) = (15 + 16, 8)
-    var output = ByteBuffer()
-    var state = z_stream()
-    // zlib stores the address of its state.
-    withUnsafeMutablePointer(to: &state) { (stream: UnsafeMutablePointer<z_stream>) in
-      let started = deflateInit2_(
-        stream, Z_DEFAULT_COMPRESSION, Z_DEFLATED, windowBits, memoryLevel, Z_DEFAULT_STRATEGY, zlibVersion(),
-        Int32(MemoryLayout<z_stream>.size))
-      precondition(started == Z_OK, "zlib could not initialize compression: \(started)")
-      defer { deflateEnd(stream) }
-      let capacity = Int(deflateBound(stream, UInt(file.count)))
-      stream.pointee.next_in = UnsafeMutablePointer(mutating: file.baseAddress?.assumingMemoryBound(to: UInt8.self))
-      stream.pointee.avail_in = UInt32(file.count)
-      stream.pointee.next_out = output.reserve(capacity).assumingMemoryBound(to: UInt8.self)
-      stream.pointee.avail_out = UInt32(capacity)
-      let result = deflate(stream, Z_FINISH)
-      precondition(result == Z_STREAM_END, "zlib failed to deflate: \(result)")
-      output.advance(capacity - Int(stream.pointee.avail_out))
-    }
-    return Bytes(copying: output.bytes)
+    var writer = GzipWriter()
+    writer.append(file.bytes, with: Deflater())
+    return writer.finish()
   }
 }

@@ -70,7 +70,7 @@ public final class HTTPService {
   /// For all protocols over WebSocket.
   public let inflater = Inflater()
   /// For gzip, at the fastest level, because it runs on the event loop.
-  private(set) lazy var responseDeflater = Deflater(level: 1)
+  private(set) lazy var responseDeflater = Deflater()
   var sessionsWithOutput: [HTTP2Session] = []
   private var dateCache = DateCache()
   /// The last valid content type. Most publishers always send the same one.

@@ -35,7 +35,7 @@ extension Request {
 
 /// Compresses a body whose parts are sent as they become known.
 public final class StreamCompressor {
-  /// The rest of a larger part is not compressed, because the event loop would be busy for more than 25 ms. Only a very
+  /// The rest of a larger part is not compressed, because the event loop would be busy for more than 5 ms. Only a very
   /// large message makes such a part.
   private static let bytesPerPart = 1 << 20
 
@@ -59,7 +59,7 @@ public final class StreamCompressor {
 private final class CompressedResponse {
   /// A smaller response fits into one packet anyway.
   static let smallestBody = 1 << 10
-  /// This takes about 1 ms, and 3 ms if nothing in it repeats.
+  /// This takes about 0.5 ms.
   private static let bytesPerPart = 128 << 10
 
   private let body: Bytes

@@ -102,7 +102,7 @@ final class WebSocketSession {
     // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window
     // could not decompress it, and receives uncompressed frames.
     allowsCompression = compression != nil
-    isCompressed = compression?.serverWindowBits == 15
+    isCompressed = compression?.serverWindowBits == Deflater.windowBits
     self.isEcho = isEcho
     self.wantsBinary = wantsBinary
     self.wantsPages = wantsPages

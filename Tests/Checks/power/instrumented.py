@@ -60,15 +60,17 @@ for target in package.targets where !cTargets.contains(where: { $0 === target })
   if target.path!.hasPrefix("Sources/") { target.swiftSettings! += [.unsafeFlags(counters)] }
   if target.type != .regular { target.linkerSettings = [.unsafeFlags(["-profile-generate"])] }
 }
+package.targets.append(.target(name: "CMutants", path: "Sources/System/C/CMutants", cSettings: [.define("_GNU_SOURCE")]))
+package.targets.first { $0.name == "Core" }!.dependencies.append("CMutants")
 // These tests read the sources, and would object to the mutants. They execute nothing of the product.
 package.targets.removeAll { $0.name == "AboutTidy" }
 """
 
 ADDITIONS = {
     "Package.swift": COUNTERS,
-    "Sources/System/C/CChecksum/crc32c.c": SWITCH_IN_C,
-    "Sources/System/C/CChecksum/include/CChecksum.h": "int tidings_is_mutant(int number);\n",
-    "Sources/Base/Core/Mutants.swift": "import CChecksum\n"
+    "Sources/System/C/CMutants/switch.c": SWITCH_IN_C,
+    "Sources/System/C/CMutants/include/CMutants.h": "int tidings_is_mutant(int number);\n",
+    "Sources/Base/Core/Mutants.swift": "import CMutants\n"
     "@inline(never) public func isMutant(_ number: Int32) -> Bool { tidings_is_mutant(number) != 0 }\n",
 }
 

@@ -10,6 +10,7 @@ struct MemorySafetyTests {
   static let helpers = [
     codecs + "HTTP2/NGHTTP2Session.swift": "calls nghttp2",
     codecs + "WebSocket/SHA1.swift": "calls OpenSSL",
+    codecs + "WebSocket/Deflater.swift": "calls ISA-L",
     codecs + "WebSocket/ZlibStream.swift": "calls zlib",
   ]
 

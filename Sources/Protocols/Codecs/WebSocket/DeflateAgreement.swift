@@ -6,6 +6,9 @@ public import Core
 /// compressed once for all connections, and one inflater serves all of them. The server never asks a client for a
 /// smaller window, because the shared inflater always has the largest one.
 public struct DeflateAgreement: Equatable, Sendable {
+  /// Clients that are built on zlib cannot set up a window of 8 bits.
+  private static let serverWindows = 9...Deflater.windowBits
+
   /// The size of the server's compression window, 9 to 15 bits.
   public var serverWindowBits: Int
   /// Whether the client specified the window size. The response must then repeat it.
@@ -28,7 +31,7 @@ public struct DeflateAgreement: Equatable, Sendable {
 
   private static func accept(_ offer: DeflateParameters) -> DeflateAgreement? {
     guard let bits = offer.serverWindowBits else { return DeflateAgreement() }
-    guard Deflater.windowBitsAllowed.contains(bits) else { return nil }
+    guard serverWindows.contains(bits) else { return nil }
     return DeflateAgreement(serverWindowBits: bits, repeatsServerWindow: true)
   }
 

@@ -2,8 +2,8 @@ public import Core
 
 /// Writes a gzip file (RFC 1952) part by part, with a `Deflater` that others use in between.
 ///
-/// No part refers to an earlier one. So a response that is compressed over several turns needs no state of zlib, which
-/// would take 256 KiB.
+/// No part refers to an earlier one. So a response that is compressed over several turns needs no compressor of its own,
+/// which would take 166 KiB.
 public struct GzipWriter: ~Copyable {
   /// The magic number, the method deflate, no flags, no time, and an unknown operating system.
   private static let header: [UInt8] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]
@@ -13,7 +13,7 @@ public struct GzipWriter: ~Copyable {
   private static let emptyLastBlock: [UInt8] = [3, 0]
 
   private var output = ByteBuffer()
-  private var checksum: UInt = 0
+  private var checksum: UInt32 = 0
   /// The size of the parts so far, before compression.
   public private(set) var length = 0
 
@@ -21,7 +21,7 @@ public struct GzipWriter: ~Copyable {
 
   public mutating func append(_ part: RawSpan, with deflater: Deflater) {
     guard !part.isEmpty else { return }
-    checksum = ZlibStream.checksum(of: part, continuing: checksum)
+    checksum = Deflater.checksum(of: part, continuing: checksum)
     length += part.byteCount
     deflater.compress(part, into: &output)
     output.append(Self.endOfPart)
@@ -29,7 +29,7 @@ public struct GzipWriter: ~Copyable {
 
   /// Appends a part as it is, in stored blocks. That takes hardly more time than copying it.
   public mutating func append(uncompressed part: RawSpan) {
-    checksum = part.isEmpty ? checksum : ZlibStream.checksum(of: part, continuing: checksum)
+    checksum = Deflater.checksum(of: part, continuing: checksum)
     length += part.byteCount
     for start in stride(from: 0, to: part.byteCount, by: Int(UInt16.max)) {
       let count = UInt16(clamping: part.byteCount - start)
@@ -46,7 +46,7 @@ public struct GzipWriter: ~Copyable {
   /// Returns the file, or what `takeOutput` has left of it. Call it once.
   public mutating func finish() -> Bytes {
     output.append(Self.emptyLastBlock)
-    output.append(littleEndian: UInt32(truncatingIfNeeded: checksum))
+    output.append(littleEndian: checksum)
     output.append(littleEndian: UInt32(truncatingIfNeeded: length))
     return takeOutput()
   }

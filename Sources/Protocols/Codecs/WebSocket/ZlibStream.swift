@@ -1,7 +1,8 @@
 internal import CZlib
 internal import Core
 
-/// All calls of this module into zlib.
+/// All calls of this module into zlib, which only decompresses. Clients choose that input, so it goes to the library
+/// that has been attacked the longest.
 ///
 /// zlib touches only the input and the output that `run` gives it, each with its true length, and neither stays in the
 /// stream after the call.
@@ -10,45 +11,29 @@ internal import Core
 
   // On the heap, because zlib stores the address.
   private let stream = UnsafeMutablePointer<z_stream>.allocate(capacity: 1)
-  private let isCompressing: Bool
 
   static let largestWindow = 1 << Int(MAX_WBITS)
-  private static let memoryLevel: Int32 = 8
 
-  init(compressingWithWindowBits windowBits: Int, level: Int) {
-    isCompressing = true
-    unsafe stream.initialize(to: z_stream())
-    let result = unsafe deflateInit2_(
-      stream, Int32(level), Z_DEFLATED, Int32(-windowBits), Self.memoryLevel, Z_DEFAULT_STRATEGY, zlibVersion(),
-      Int32(MemoryLayout<z_stream>.size))
-    precondition(result == Z_OK, "zlib could not initialize compression: \(result)")
-  }
-
-  /// A stream that decompresses.
   init() {
-    isCompressing = false
     unsafe stream.initialize(to: z_stream())
     let result = unsafe inflateInit2_(stream, -MAX_WBITS, zlibVersion(), Int32(MemoryLayout<z_stream>.size))
     precondition(result == Z_OK, "zlib could not initialize decompression: \(result)")
   }
 
   deinit {
-    _ = unsafe isCompressing ? deflateEnd(stream) : inflateEnd(stream)
+    _ = unsafe inflateEnd(stream)
     unsafe stream.deallocate()
   }
 
-  func reset() { _ = unsafe isCompressing ? deflateReset(stream) : inflateReset(stream) }
-
-  /// The largest size to which `count` bytes can be compressed, without a flush.
-  func compressedBound(of count: Int) -> Int { Int(unsafe deflateBound(stream, UInt(count))) }
+  func reset() { _ = unsafe inflateReset(stream) }
 
   /// Whether the decompressed output ends at the end of a block.
   var isBetweenBlocks: Bool { unsafe stream.pointee.data_type & 128 != 0 }
   /// Whether the current block is marked as final.
   var isInFinalBlock: Bool { unsafe stream.pointee.data_type & 64 != 0 }
 
-  /// Reads `input` from `offset`, advances `offset`, and appends at most `capacity` bytes. Compression flushes at the
-  /// end of the input, and decompression stops at the end of each block.
+  /// Reads `input` from `offset`, advances `offset`, and appends at most `capacity` bytes. It stops at the end of
+  /// each block.
   func run(_ input: RawSpan, _ offset: inout Int, into output: inout ByteBuffer, atMost capacity: Int) -> Status {
     let result = unsafe input.extracting(offset...).withUnsafeBytes { rest in
       unsafe stream.pointee.next_in = UnsafeMutablePointer(
@@ -57,7 +42,7 @@ internal import Core
       unsafe stream.pointee.next_out = output.reserve(capacity).assumingMemoryBound(to: UInt8.self)
       unsafe stream.pointee.avail_out = UInt32(capacity)
       defer { unsafe (stream.pointee.next_in, stream.pointee.next_out) = (nil, nil) }
-      return unsafe isCompressing ? deflate(stream, Z_SYNC_FLUSH) : inflate(stream, Z_BLOCK)
+      return unsafe inflate(stream, Z_BLOCK)
     }
     offset = input.byteCount - Int(unsafe stream.pointee.avail_in)
     output.advance(capacity - Int(unsafe stream.pointee.avail_out))
@@ -68,15 +53,6 @@ internal import Core
   func setDictionary(_ text: RawSpan) {
     _ = unsafe text.withUnsafeBytes {
       unsafe inflateSetDictionary(stream, $0.baseAddress?.assumingMemoryBound(to: UInt8.self), UInt32($0.count))
-    }
-  }
-
-  /// The checksum of gzip.
-  static func checksum(of bytes: RawSpan, continuing earlier: UInt) -> UInt {
-    // For no bytes, zlib would return its initial value.
-    if bytes.isEmpty { return earlier }
-    return unsafe bytes.withUnsafeBytes {
-      unsafe crc32(earlier, $0.baseAddress?.assumingMemoryBound(to: UInt8.self), UInt32($0.count))
     }
   }
 }

@@ -43,13 +43,14 @@ import Testing
     #expect(receive(bytes, .compressing) == [.text("Hello"), .failed(.compressionInvalid)])
   }
 
-  @Test("Messages of every size can be compressed and decompressed with every window size", arguments: 9...15)
-  func windows(bits: Int) {
-    let deflater = Deflater(windowBits: bits)
-    for count in [0, 1, 2, 10, 255, 256, 257, 5000, 65536, 200_000] {
-      for payload in [sample(count), [UInt8](repeating: 0x61, count: count)] {
+  @Test("zlib decompresses messages of every size, also those that do not shrink, or that end like a flush")
+  func sizes() {
+    let deflater = Deflater()
+    var random = SeededGenerator(seed: 1)
+    for count in [0, 1, 2, 10, 255, 256, 257, 5000, 65535, 65536, 200_000] {
+      let noise = (0..<count).map { _ in UInt8(truncatingIfNeeded: random.next()) }
+      for payload in [sample(count), [UInt8](repeating: 0x61, count: count), noise, noise + [0, 0, 0xff, 0xff]] {
         let wire = compressed(payload, deflater)
-        #expect(wire.last == 0x00 || count > 0)
         #expect(receive(message(.binary, wire), .compressing) == [.binary(payload)])
         #expect(
           receive(serverFrame(.binary, wire, compressed: true), ReceiverSettings(role: .client, compression: true)) == [
@@ -65,7 +66,8 @@ import Testing
     let deflater = Deflater()
     let text = Array("the same text, compressed twice, is the same bytes twice".utf8)
     #expect(compressed(text, deflater) == compressed(text, deflater))
-    #expect(compressed([], deflater) == [0x00])
+    _ = compressed(sample(100_000), deflater)
+    #expect(compressed(text, deflater) == compressed(text, Deflater()))
   }
 
   @Test("Compressed and uncompressed messages can alternate, and a compressed message can be empty")
