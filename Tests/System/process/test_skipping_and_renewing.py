@@ -69,7 +69,7 @@ def test_a_stream_continues_without_its_refused_filters(nodes):
 def test_polls_and_websockets_do_too(nodes):
     status, _, body = nodes[0].request("POST", "/v1/events", json.dumps(MIXED), bearer("ann"))
     assert (status, statuses(json.loads(body)["refused"])) == (200, REFUSED)
-    with contextlib.closing(WebSocket(nodes[0].port, headers=bearer("ann"))) as socket:
+    with contextlib.closing(WebSocket(nodes[0].port, headers=[": ".join(*bearer("ann").items())])) as socket:
         socket.send({"op": "subscribe", "id": 1} | MIXED)
         assert statuses(socket.message("refused") for _ in REFUSED) == REFUSED
         socket.message("subscribed")
