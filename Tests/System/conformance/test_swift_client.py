@@ -16,7 +16,7 @@ def test_cancellation():
         subscription, *others = [client.subscribe("news", since=None) for _ in range(10)]
         for number in range(15):
             for _ in range(3):  # The first one ends the stream, and the others the attempts to open a new one.
-                assert subscription.call("cancel", count=number * 200)
+                assert subscription.call("cancelTake", count=number * 200)
             client.publish("news", str(number))
             assert subscription.texts(1) == [str(number)]
         for each in (subscription, *others):

@@ -9,7 +9,7 @@ struct UncheckedConcurrencyTests {
     "Sources/Base/Core/Bytes/Bytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Clients/Swift/Sources/Tidings/Sessions.swift":
       "a lock protects all variables; Mutex would need newer systems of Apple",
-    "Sources/Clients/Swift/Sources/Tidings/PathWatch.swift":
+    "Sources/Clients/Swift/Sources/Tidings/Locked.swift":
       "a lock protects all variables; Mutex would need newer systems of Apple",
     "Sources/Base/Core/Bytes/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Base/ShardAPI/ShardRequest.swift": "a batch is passed on, never shared",

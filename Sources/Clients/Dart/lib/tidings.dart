@@ -6,9 +6,10 @@ library;
 
 import 'src/client.dart';
 
-export 'src/client.dart' show PublishReceipt, TidingsClient;
+export 'src/client.dart' show TidingsClient;
 export 'src/credentials.dart' show GrantsProvider, TokenProvider;
 export 'src/events.dart' show TidingsEvent, TidingsGap, TidingsMessage;
 export 'src/exception.dart' show TidingsErrorKind, TidingsException;
 export 'src/presence.dart' show PresenceMember, PresenceOptions, RoomPresence;
+export 'src/publisher.dart' show PublishReceipt;
 export 'src/subscription.dart' show StartAt, TidingsSubscription;

@@ -8,25 +8,10 @@ import 'credentials.dart';
 import 'events.dart';
 import 'exception.dart';
 import 'presence.dart';
+import 'publisher.dart';
 import 'scope.dart';
 import 'subscription.dart';
 import 'transport.dart';
-
-/// Confirms that a message is on disk, or that an unstored one was sent.
-final class PublishReceipt {
-  /// Creates a receipt, for example in your tests.
-  const PublishReceipt({this.position, this.cursor, this.isDuplicate = false});
-
-  /// Identifies the message within its cluster. An unstored message has none.
-  final String? position;
-
-  /// Lets a subscription to the message's topic start after it.
-  final String? cursor;
-
-  /// Whether an earlier request with the same key has stored the message. That
-  /// can be an earlier attempt of the same call.
-  final bool isDuplicate;
-}
 
 /// Talks to one cluster, as one user. Create a client when the user signs in,
 /// and [close] it when the user signs out.
@@ -77,9 +62,10 @@ interface class TidingsClient {
     );
   }
 
-  TidingsClient._(this._transport);
+  TidingsClient._(this._transport) : _publisher = Publisher(_transport);
 
   final Transport _transport;
+  final Publisher _publisher;
 
   /// Starts a subscription. A filter is a topic, in which `+` can stand for one
   /// level and `#` for all remaining ones.
@@ -102,6 +88,10 @@ interface class TidingsClient {
   /// Publishes a message, and completes when it is on disk. A [String] is sent
   /// as text, a [Uint8List] as bytes, and any other [data] as JSON.
   ///
+  /// The messages of a topic are stored in the order of your calls, whether or
+  /// not you await them. Calls that overlap share requests. The queue holds
+  /// 32 MiB; beyond that, a call fails with [TidingsErrorKind.queueFull].
+  ///
   /// All attempts use one idempotency [key], so the message is stored once. The
   /// key is random by default; set it if your application may repeat the call.
   /// After a failure, [TidingsException.maybeStored] says whether the message
@@ -114,6 +104,8 @@ interface class TidingsClient {
   ///   `0` if the topic must be empty.
   /// * [closeTopic] makes it the last message of its topic.
   /// * If [stored] is false, it reaches only those who are subscribed now.
+  ///   Such a message is sent within 1 s or dropped, and never retried: see
+  ///   [PublishReceipt.isDropped].
   /// * [properties], [responseTopic] and [correlationData] reach the
   ///   subscribers on every transport.
   Future<PublishReceipt> publish(
@@ -131,7 +123,7 @@ interface class TidingsClient {
     String? responseTopic,
     List<int>? correlationData,
   }) async {
-    key ??= _randomKey();
+    key ??= _newKey();
     // The topic is in the body, because a proxy may change `..` in a path.
     final body = {
       'topic': topic,
@@ -159,30 +151,7 @@ interface class TidingsClient {
       if (correlationData != null)
         'correlationData_base64': base64.encode(correlationData),
     };
-    try {
-      return await _transport.send(Request.publish(body, topic), (
-        response,
-      ) async {
-        return switch ((await response.readJson())['results']) {
-          [
-            {
-              'error':
-                  final Map<String, Object?> problem &&
-                  {'status': final int status},
-            },
-          ] =>
-            throw refusal(status, problem, response.node),
-          [final Map<String, Object?> result] => PublishReceipt(
-            position: result.optional('position'),
-            cursor: result.optional('cursor'),
-            isDuplicate: result['duplicate'] == true,
-          ),
-          _ => throw notANode(response.node),
-        };
-      });
-    } on TidingsException catch (error, stack) {
-      Error.throwWithStackTrace(error.copyWith(key: key), stack);
-    }
+    return _publisher.add(topic, key, encodeJson(body), isStored: stored);
   }
 
   /// Returns the newest [limit] messages of a topic, oldest first. A shorter
@@ -244,8 +213,10 @@ interface class TidingsClient {
   /// their cursors, and requests that wait are repeated.
   void checkConnection() => _transport.replaceConnections();
 
-  /// Ends all subscriptions, connections and timers. Calls that are in progress,
-  /// and later ones, fail with [TidingsErrorKind.closed].
+  /// Ends all subscriptions, connections and timers. It does not wait for the
+  /// publish queue: a message that was on its way fails with
+  /// [TidingsException.maybeStored], and the others with
+  /// [TidingsErrorKind.notSent]. Other calls fail with [TidingsErrorKind.closed].
   void close() => _transport.scope.cancel(
     const TidingsException(TidingsErrorKind.closed, 'The client is closed.'),
   );
@@ -270,10 +241,14 @@ String _checkAddress(String address) {
   );
 }
 
-String _randomKey() {
-  final random = Random.secure();
-  return base64Url.encode([for (var i = 0; i < 18; i++) random.nextInt(256)]);
-}
+/// One secure prefix makes the keys unique. Asking the system for each key would
+/// be most of the cost of a publish.
+final _keyPrefix = base64Url.encode([
+  for (var i = 0; i < 15; i++) Random.secure().nextInt(256),
+]);
+var _keyCount = 0;
+
+String _newKey() => '$_keyPrefix${(_keyCount++).toRadixString(36)}';
 
 void _logRetry(TidingsException error, Duration delay) => log(
   'Retrying in ${delay.inMilliseconds} ms',

@@ -25,6 +25,10 @@ const _renewBefore = Duration(minutes: 1);
 const _topicsPerCall = 500;
 const _mostGrants = 100000;
 
+/// The topics of a failed call are spread over this many calls the next time.
+/// So a topic that makes the function throw or hang is soon alone.
+const _callsAfterFailure = 8;
+
 /// How long a call for grants waits for more topics, such as those of the rows
 /// of a list that appear together.
 const _collectingTime = Duration(milliseconds: 10);
@@ -32,9 +36,67 @@ const _collectingTime = Duration(milliseconds: 10);
 /// Whether a filter can match more than one topic.
 bool hasWildcard(String filter) => filter.contains('+') || filter.contains('#');
 
-/// What one request signs in with. After a refusal, `discard` makes the next
-/// request ask the application again, and returns whether there is one to ask.
-typedef Proof = ({String token, List<String> grants, bool Function() discard});
+/// A token or a grant. Its text is empty if the application has none.
+final class Credential {
+  /// Takes what the application's function has returned.
+  Credential(String? source) : text = source?.trim() ?? '' {
+    if (text.codeUnits.any((unit) => unit < 0x20 || unit > 0x7e)) {
+      throw const TidingsException(
+        TidingsErrorKind.authentication,
+        'A token or a grant has a character that an HTTP header cannot have. '
+        'Check the functions that return them.',
+      );
+    }
+    // Without an expiry, or if this device's clock is so wrong that the token
+    // seems expired, the node's refusal causes the renewal.
+    if (_claims(text)['exp'] case final num expiry when expiry < 1e11) {
+      final now = DateTime.now();
+      final left = (expiry * 1000).round() - now.millisecondsSinceEpoch;
+      final usable = max(left ~/ 2, left - _renewBefore.inMilliseconds);
+      if (left > 0) _renewAt = now.add(Duration(milliseconds: usable));
+    }
+  }
+
+  /// What a request carries.
+  final String text;
+  DateTime? _renewAt;
+
+  /// Whether a new request may still use this credential.
+  bool get isFresh => _renewAt?.isAfter(DateTime.now()) ?? true;
+
+  /// Makes the next request ask the application again.
+  void discard() => _renewAt = DateTime(0);
+}
+
+/// What one request signs in with.
+final class Proof {
+  /// Combines a token with the grants of some topics.
+  Proof(this.token, this._grants);
+
+  /// The user's token.
+  final Credential token;
+  final List<Credential> _grants;
+
+  /// The texts of the grants that exist.
+  List<String> get grants => [
+    for (final grant in _grants)
+      if (grant.text.isNotEmpty) grant.text,
+  ];
+
+  /// Makes the next request ask the application again.
+  void discard() {
+    for (final each in [token, ..._grants]) {
+      each.discard();
+    }
+  }
+}
+
+/// Topics whose grants arrive, or fail, together. A topic that needs no grant
+/// is missing from the result.
+typedef GrantGroup = ({
+  List<String> topics,
+  Future<Map<String, Credential>> grants,
+});
 
 /// Keeps the results of the application's functions. Requests that need the
 /// same token or grant share one call.
@@ -45,54 +107,131 @@ final class Credentials {
   final TokenProvider? _fetchToken;
   final GrantsProvider? _fetchGrants;
   final Scope _scope;
-  final _grants = <String, _Cached>{};
-  _Cached? _token;
-  ({List<String> topics, Future<Map<String, String>> grants})? _nextCall;
+  final _grants = <String, Credential>{};
+  final _callOfTopic = <String, GrantGroup>{};
+
+  /// The topics whose last call failed.
+  final _suspects = <String>{};
+  GrantGroup? _collecting;
+  Credential? _token;
+  Future<Credential>? _tokenCall;
+
+  /// Whether there is a function to ask again after a refusal.
+  bool get canRenew => _fetchToken != null || _fetchGrants != null;
 
   /// Returns the token, and the grants for the filters that it does not allow.
-  Future<Proof> get(List<String> filters, {required bool toPublish}) async {
-    final token = _token =
-        _token?.ifFresh ?? _Cached(_call('token', () => _fetchToken?.call()));
-    final text = await token.text;
+  Future<Proof> get(List<String> filters) async {
+    final (:token, :groups) = await ask(filters, toPublish: false);
+    final answers = await Future.wait([
+      for (final group in groups)
+        group.grants.then(
+          (all) => [for (final each in group.topics) ?all[each]],
+        ),
+    ]);
+    return Proof(token, [...answers.expand((grants) => grants)]);
+  }
+
+  /// Returns the token without waiting for the grants, so that a caller can go
+  /// on with the filters of one group while another group hangs.
+  Future<({Credential token, List<GrantGroup> groups})> ask(
+    Iterable<String> filters, {
+    required bool toPublish,
+  }) async {
+    final token = switch (_token) {
+      final token? when token.isFresh => token,
+      _ => await (_tokenCall ??= _renewToken()),
+    };
     final allowed = [
-      if (_claims(text)['tidings'] case final Map<String, Object?> permissions)
+      if (_claims(token.text)['tidings']
+          case final Map<String, Object?> permissions)
         for (final name in toPublish ? ['publish', 'manage'] : ['subscribe'])
           ...strings(permissions[name]),
     ];
-    if (_grants.length > _mostGrants) _grants.clear();
-    final grants = [
-      if (_fetchGrants case final fetch?)
-        for (final topic in filters)
-          if (!hasWildcard(topic) &&
-              !allowed.any((filter) => _matches(filter, topic)))
-            _grants[topic] =
-                _grants[topic]?.ifFresh ?? _Cached(_askForGrant(topic, fetch)),
-    ];
-    final texts = await Future.wait(grants.map((grant) => grant.text));
+    bool needsGrant(String topic) =>
+        _fetchGrants != null &&
+        !hasWildcard(topic) &&
+        !allowed.any((filter) => _matches(filter, topic));
+
+    final (complete, missing) = (<String>[], <String>[]);
+    final known = <String, Credential>{};
+    for (final topic in filters) {
+      if (!needsGrant(topic)) {
+        complete.add(topic);
+      } else if (_grants[topic] case final grant? when grant.isFresh) {
+        complete.add(topic);
+        known[topic] = grant;
+      } else {
+        missing.add(topic);
+      }
+    }
+    _startCalls([...missing.where((each) => !_callOfTopic.containsKey(each))]);
+    final byCall = <GrantGroup, List<String>>{};
+    for (final topic in missing) {
+      (byCall[_callOfTopic[topic]!] ??= []).add(topic);
+    }
     return (
-      token: text,
-      grants: [...texts.where((text) => text.isNotEmpty)],
-      discard: () {
-        for (final each in [token, ...grants]) {
-          each.discard();
-        }
-        return _fetchToken != null || grants.isNotEmpty;
-      },
+      token: token,
+      groups: [
+        if (complete.isNotEmpty)
+          (topics: complete, grants: Future.value(known)),
+        for (final MapEntry(key: call, value: topics) in byCall.entries)
+          (topics: topics, grants: call.grants),
+      ],
     );
   }
 
-  Future<String?> _askForGrant(String topic, GrantsProvider fetch) async {
-    var call = _nextCall;
-    if (call == null || call.topics.length == _topicsPerCall) {
-      final topics = <String>[];
-      final grants = _scope.sleep(_collectingTime).then((_) {
-        if (identical(_nextCall?.topics, topics)) _nextCall = null;
-        return _call('grants', () => fetch(topics));
-      });
-      call = _nextCall = (topics: topics, grants: grants);
+  Future<Credential> _renewToken() async {
+    try {
+      return _token = Credential(
+        await _call('token', () => _fetchToken?.call()),
+      );
+    } finally {
+      _tokenCall = null;
     }
-    call.topics.add(topic);
-    return (await call.grants)[topic];
+  }
+
+  void _startCalls(List<String> topics) {
+    final suspects = [...topics.where(_suspects.contains)]..shuffle();
+    final calls = List.generate(
+      min(
+        suspects.length,
+        max(_callsAfterFailure, (suspects.length / _topicsPerCall).ceil()),
+      ),
+      (_) => _newCall(),
+    );
+    for (final (index, topic) in suspects.indexed) {
+      _callOfTopic[topic] = calls[index % calls.length]..topics.add(topic);
+    }
+    for (final topic in topics.where((each) => !_suspects.contains(each))) {
+      if (_collecting?.topics.length == _topicsPerCall) _collecting = null;
+      _callOfTopic[topic] = (_collecting ??= _newCall())..topics.add(topic);
+    }
+  }
+
+  GrantGroup _newCall() {
+    final topics = <String>[];
+    return (topics: topics, grants: _fetch(topics)..ignore());
+  }
+
+  Future<Map<String, Credential>> _fetch(List<String> topics) async {
+    try {
+      await _scope.sleep(_collectingTime);
+      if (identical(_collecting?.topics, topics)) _collecting = null;
+      final answer = await _call('grants', () => _fetchGrants!([...topics]));
+      final grants = {
+        for (final each in topics) each: Credential(answer[each]),
+      };
+      if (_grants.length > _mostGrants) _grants.clear();
+      _grants.addAll(grants);
+      _suspects.removeAll(topics);
+      return grants;
+    } on TidingsException {
+      if (_suspects.length > _mostGrants) _suspects.clear();
+      _suspects.addAll(topics);
+      rethrow;
+    } finally {
+      topics.forEach(_callOfTopic.remove);
+    }
   }
 
   Future<T> _call<T>(String name, FutureOr<T> Function() function) async {
@@ -107,51 +246,6 @@ final class Credentials {
         TidingsErrorKind.unavailable,
         'The $name function has failed: $reason.',
       );
-    }
-  }
-}
-
-/// A token or a grant. Its text is empty if the application has none.
-final class _Cached {
-  _Cached(Future<String?> source) {
-    text = _load(source);
-  }
-
-  late final Future<String> text;
-  DateTime? _renewAt;
-
-  _Cached? get ifFresh =>
-      _renewAt?.isBefore(DateTime.now()) ?? false ? null : this;
-
-  void discard() => _renewAt = DateTime(0);
-
-  Future<String> _load(Future<String?> source) async {
-    try {
-      final text = (await source)?.trim() ?? '';
-      if (text.codeUnits.any((unit) => unit < 0x20 || unit > 0x7e)) {
-        throw const TidingsException(
-          TidingsErrorKind.authentication,
-          'A token or a grant has a character that an HTTP header cannot have. '
-          'Check the functions that return them.',
-        );
-      }
-      // Without an expiry, or if this device's clock is so wrong that the token
-      // seems expired, the node's refusal causes the renewal.
-      if (_claims(text)['exp'] case final num expiry when expiry < 1e11) {
-        final now = DateTime.now();
-        final left = (expiry * 1000).round() - now.millisecondsSinceEpoch;
-        if (left > 0) {
-          _renewAt = now.add(
-            Duration(
-              milliseconds: max(left ~/ 2, left - _renewBefore.inMilliseconds),
-            ),
-          );
-        }
-      }
-      return text;
-    } catch (_) {
-      discard();
-      rethrow;
     }
   }
 }

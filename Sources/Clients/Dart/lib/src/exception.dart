@@ -31,6 +31,13 @@ enum TidingsErrorKind {
   /// The topic has changed since the position in `ifMatch`.
   conflict,
 
+  /// The client did not send the message: the client is closed, or an earlier
+  /// message of the topic failed and may still be stored.
+  notSent,
+
+  /// The publish queue already holds 32 MiB of messages.
+  queueFull,
+
   /// Your application has closed the client or the subscription.
   closed,
 }
@@ -77,6 +84,11 @@ final class TidingsException implements Exception {
 
 /// Lets each layer of the library add what it knows.
 extension Amending on TidingsException {
+  /// Whether a new token or a new grant might help.
+  bool get isAboutCredentials =>
+      kind == TidingsErrorKind.authentication ||
+      kind == TidingsErrorKind.forbidden;
+
   /// Returns a copy with these fields replaced.
   TidingsException copyWith({
     TidingsErrorKind? kind,

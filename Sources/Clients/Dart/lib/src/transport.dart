@@ -10,13 +10,6 @@ import 'scope.dart';
 
 /// A node forgets an idempotency key after ten minutes.
 const longestRetry = Duration(minutes: 9);
-const _keyLifetime = Duration(minutes: 9, seconds: 30);
-const _tooLate = TidingsException(
-  TidingsErrorKind.unavailable,
-  'The device has slept for so long that a retry could store the message '
-  'twice. Look for the message in the history before you publish it again.',
-  maybeStored: true,
-);
 
 /// The limit of the delay between two attempts.
 const longestBackoff = Duration(seconds: 10);
@@ -42,14 +35,14 @@ final class NetworkChanged implements Exception {
 
 /// A request that is safe to repeat.
 final class Request {
-  /// Publishes an event as it is now, even if the application changes its data.
-  Request.publish(Map<String, Object?> event, String topic)
+  /// Publishes a JSON array of events.
+  Request.publish(List<int> events)
     : path = '/v1/publish',
-      topics = [topic],
+      topics = const [],
       stream = null,
       addsFilters = false,
       _body = null,
-      _event = _encode(event),
+      _event = events,
       _accept = 'application/json';
 
   /// Reads a page of a history.
@@ -103,8 +96,8 @@ final class Request {
   Map<String, String> headers(Proof proof) => {
     HttpHeaders.acceptHeader: _accept,
     HttpHeaders.contentTypeHeader: 'application/json',
-    if (proof.token.isNotEmpty)
-      HttpHeaders.authorizationHeader: 'Bearer ${proof.token}',
+    if (proof.token.text.isNotEmpty)
+      HttpHeaders.authorizationHeader: 'Bearer ${proof.token.text}',
     if (proof.grants.isNotEmpty && stream == null)
       'Tidings-Grant': proof.grants.join(','),
   };
@@ -112,21 +105,22 @@ final class Request {
   /// Returns the body.
   List<int> encode(Proof proof) => _body == null
       ? _event ?? const []
-      : _encode({
+      : encodeJson({
           ..._body,
           if (proof.grants.isNotEmpty) 'grants': proof.grants,
         });
+}
 
-  static List<int> _encode(Map<String, Object?> body) {
-    try {
-      return JsonUtf8Encoder().convert(body);
-    } on JsonUnsupportedObjectError catch (error) {
-      throw TidingsException(
-        TidingsErrorKind.invalidRequest,
-        'Cannot encode a ${error.unsupportedObject.runtimeType} as JSON. '
-        'Give its class a method toJson.',
-      );
-    }
+/// Returns [object] as JSON in UTF-8.
+List<int> encodeJson(Map<String, Object?> object) {
+  try {
+    return JsonUtf8Encoder().convert(object);
+  } on JsonUnsupportedObjectError catch (error) {
+    throw TidingsException(
+      TidingsErrorKind.invalidRequest,
+      'Cannot encode a ${error.unsupportedObject.runtimeType} as JSON. '
+      'Give its class a method toJson.',
+    );
   }
 }
 
@@ -137,8 +131,8 @@ final class Transport {
   Transport(
     this._nodes,
     this.scope,
-    this._credentials,
-    this._retryFor,
+    this.credentials,
+    this.retryFor,
     this._createHttpClient,
     this._onRetry,
   ) {
@@ -148,9 +142,14 @@ final class Transport {
   /// Ends when the client is closed.
   final Scope scope;
 
+  /// The user's token and grants.
+  final Credentials credentials;
+
+  /// How long a request is retried, unless it opens a stream.
+  final Duration retryFor;
+
   final List<String> _nodes;
-  final Credentials _credentials;
-  final Duration _retryFor;
+  final _wrongNodes = <String>{};
   final HttpClient Function() _createHttpClient;
   final void Function(TidingsException, Duration) _onRetry;
   final _random = Random();
@@ -158,6 +157,15 @@ final class Transport {
   var _network = Scope();
   var _current = 0;
   var _hasReachedNode = false;
+
+  /// The node that gets the next request.
+  String get node => _nodes[_current];
+
+  /// The number of addresses.
+  int get nodeCount => _nodes.length;
+
+  /// Ends when the application reports a change of network.
+  Scope get network => _network;
 
   /// Interrupts all requests, streams and pauses, so that they start again.
   void replaceConnections() {
@@ -176,45 +184,21 @@ final class Transport {
   /// An error of [read] is handled like one of the request.
   Future<T> send<T>(Request request, Future<T> Function(Response) read) async {
     final scope = request.stream ?? this.scope;
-    // Only the wall clock counts the time for which a device sleeps.
-    final (began, awake) = (DateTime.now(), Stopwatch()..start());
-    final wrongNodes = <String>{};
-    var (failures, hasRenewed, maybeStored) = (0, false, false);
-    var atLimit = 0;
+    final age = Stopwatch()..start();
+    var (failures, hasRenewed, atLimit) = (0, false, 0);
 
     while (true) {
-      final node = _nodes[_current];
-      final exchange = Scope([scope, _network]);
+      final (node, network) = (this.node, _network);
       TidingsException failure;
       Proof? proof;
-      var isSent = false;
       try {
-        exchange.check();
-        final signedIn = proof = await exchange.wait<Proof>(
-          _credentials.get(request.topics, toPublish: request.isPublish),
-        );
-        if (maybeStored && DateTime.now().difference(began) > _keyLifetime) {
-          throw _tooLate;
-        }
-        final body = request.encode(signedIn);
-        final http = await _open(request, node, signedIn, exchange);
-        isSent = request.isPublish;
-        final result = await read(
-          await _receive(http, body, node, exchange, request.silence),
-        );
-        _hasReachedNode = true;
-        return result;
-      } on Exception catch (error) {
-        failure = explain(error, node);
-        // Only an error response can say that a request had no effect.
-        maybeStored |=
-            isSent && (failure.maybeStored || failure.statusCode == null);
-        failure = failure.copyWith(maybeStored: maybeStored);
-        exchange.cancel(error);
-        if (error is NetworkChanged) continue;
-        if (error == _tooLate) rethrow;
+        scope.check();
+        proof = await scope.wait<Proof>(credentials.get(request.topics));
+        return await attempt(request, proof, node, read);
+      } on TidingsException catch (error) {
+        failure = error;
       }
-      final left = request.stream == null ? _retryFor - awake.elapsed : null;
+      final left = request.stream == null ? retryFor - age.elapsed : null;
       if (request.addsFilters &&
           failure.statusCode == HttpStatus.tooManyRequests &&
           ++atLimit > _retriesAtLimit) {
@@ -224,16 +208,13 @@ final class Transport {
       switch (failure.kind) {
         case TidingsErrorKind.authentication || TidingsErrorKind.forbidden:
           // A new token or grant may allow more.
-          if (hasRenewed || proof?.discard() == false) throw failure;
+          if (hasRenewed || !credentials.canRenew) throw failure;
+          proof?.discard();
           hasRenewed = true;
           continue;
-        case TidingsErrorKind.address:
-          // Once a node has answered, this is more likely a proxy without a
-          // node, or the login page of a Wi-Fi.
-          wrongNodes.add(node);
-          if (wrongNodes.length == _nodes.length && !_hasReachedNode) {
-            throw failure;
-          }
+        case TidingsErrorKind.unavailable when network.isCancelled:
+          continue;
+        case TidingsErrorKind.address when !isWrongAddress(failure, node):
         case TidingsErrorKind.limit
             when left == null || (failure.retryAfter ?? Duration.zero) <= left:
         case TidingsErrorKind.unavailable:
@@ -246,18 +227,60 @@ final class Transport {
       failures++;
       failOver(node);
       if (left != null && left <= Duration.zero && failures >= _nodes.length) {
-        throw failure.copyWith(
-          kind: TidingsErrorKind.unavailable,
-          message:
-              '${failure.message} Gave up after ${_retryFor.inSeconds} s. '
-              'Check the address and the network, and try again.',
-        );
+        throw gaveUp(failure);
       }
       var delay = backoff(failures, failure.retryAfter);
       if (left != null && left < delay) delay = left;
       if (await pause(scope, delay, failure)) failures = 0;
     }
   }
+
+  /// Sends a request once. Each failure is a [TidingsException].
+  Future<T> attempt<T>(
+    Request request,
+    Proof proof,
+    String node,
+    Future<T> Function(Response) read,
+  ) async {
+    final exchange = Scope([request.stream ?? scope, _network]);
+    var isSent = false;
+    try {
+      exchange.check();
+      final body = request.encode(proof);
+      final http = await _open(request, node, proof, exchange);
+      isSent = request.isPublish;
+      final result = await read(
+        await _receive(http, body, node, exchange, request.silence),
+      );
+      _hasReachedNode = true;
+      return result;
+    } on Exception catch (error) {
+      exchange.cancel(error);
+      final failure = explain(error, node);
+      // Only an error response can say that a request had no effect.
+      throw failure.copyWith(
+        maybeStored:
+            isSent && (failure.maybeStored || failure.statusCode == null),
+      );
+    }
+  }
+
+  /// Whether [failure] shows that none of the addresses is that of a node. Once
+  /// a node has answered, a proxy without a node or the login page of a Wi-Fi
+  /// is more likely, and the request is retried.
+  bool isWrongAddress(TidingsException failure, String node) {
+    if (failure.kind != TidingsErrorKind.address) return false;
+    _wrongNodes.add(node);
+    return _wrongNodes.length == _nodes.length && !_hasReachedNode;
+  }
+
+  /// The error of a request whose time is over.
+  TidingsException gaveUp(TidingsException last) => last.copyWith(
+    kind: TidingsErrorKind.unavailable,
+    message:
+        '${last.message} Gave up after ${retryFor.inSeconds} s. '
+        'Check the address and the network, and try again.',
+  );
 
   Future<HttpClientRequest> _open(
     Request request,

@@ -9,11 +9,22 @@ enum Callbacks {
   /// After this time, `token` or `grants` counts as failed, and is called again.
   static let credentialsTimeout = Duration.seconds(10)
 
+  /// Calls `token` or `grants`. Any failure is worth another try, unless the function throws a ``TidingsError``.
+  static func signIn<Value: Sendable>(_ name: String, _ function: @escaping @Sendable () async throws -> Value)
+    async throws -> Value
+  {
+    do {
+      return try await call(name, within: credentialsTimeout, function)
+    } catch  where !(error is TidingsError) {
+      // The details of an error can quote a response with a token.
+      throw TidingsError(.unavailable, "The \(name) function has failed with a \(type(of: error)).")
+    }
+  }
+
   /// Throws ``TidingsError/Kind/unavailable`` if the call should be repeated: after a network error, or at the
   /// deadline. A task group would not do, because it waits for a function that ignores its cancellation.
   static func call<Value: Sendable>(
-    _ name: String, within timeout: Duration = credentialsTimeout,
-    _ function: @escaping @Sendable () async throws -> Value
+    _ name: String, within timeout: Duration, _ function: @escaping @Sendable () async throws -> Value
   ) async throws -> Value {
     let (results, result) = AsyncThrowingStream.makeStream(of: Value.self)
     let call = Task {

@@ -16,8 +16,8 @@ struct Claims: Decodable {
   private enum CodingKeys: CodingKey { case exp, tidings }
 
   /// A token need not be a JWT, and then has no claims.
-  init(of token: String?) {
-    guard let part = token?.split(separator: ".").dropFirst().first else { return }
+  init(of token: String) {
+    guard let part = token.split(separator: ".").dropFirst().first else { return }
     let base64 =
       String(part.map { $0 == "-" ? "+" : $0 == "_" ? "/" : $0 }) + String(repeating: "=", count: -part.count & 3)
     if let json = Data(base64Encoded: base64), let claims = try? JSONDecoder().decode(Claims.self, from: json) {
@@ -39,27 +39,8 @@ struct Claims: Decodable {
   }
 
   /// A filter with wildcards has no grant, and a topic that the token allows needs none.
-  func topicsNeedingGrants(among filters: [String], toPublish: Bool) -> [String] {
+  func needsGrant(_ topic: Topic, toPublish: Bool) -> Bool {
     let lists = toPublish ? [permissions?.publish, permissions?.manage] : [permissions?.subscribe]
-    let allowed = lists.flatMap { $0 ?? [] }
-    return filters.filter { topic in
-      !topic.utf8.contains(UInt8(ascii: "+")) && !topic.utf8.contains(UInt8(ascii: "#"))
-        && !allowed.contains { Claims.matches($0, topic) }
-    }
-  }
-
-  /// `+` matches one level, and `#` all remaining ones. At the first level, neither matches a topic that begins with
-  /// `$`.
-  private static func matches(_ filter: String, _ topic: String) -> Bool {
-    let isReserved = topic.utf8.first == UInt8(ascii: "$")
-    if isReserved, filter.utf8.first != topic.utf8.first { return false }
-    var levels = topic.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)[...]
-    for wanted in filter.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false) {
-      if wanted.elementsEqual("#".utf8) { return true }
-      guard let level = levels.popFirst(), wanted.elementsEqual("+".utf8) || wanted.elementsEqual(level) else {
-        return false
-      }
-    }
-    return levels.isEmpty
+    return !topic.hasWildcard && !lists.contains { $0?.contains { Topic($0).matches(topic) } == true }
   }
 }

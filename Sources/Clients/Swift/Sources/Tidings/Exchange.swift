@@ -62,11 +62,11 @@ final class Exchange: Sendable {
     self.parts = parts
     self.task = task
     self.lease = lease
+    Sessions.delegate.start(task, Receiver(parts: continuation))
     wait = watch.add {
       continuation.finish(throwing: PathWatch.ChangedError())
       task.cancel()
     }
-    Sessions.delegate.start(task, Receiver(parts: continuation))
   }
 
   /// Sends a request whose response can be endless.

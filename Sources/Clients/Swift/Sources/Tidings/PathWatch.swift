@@ -1,8 +1,8 @@
 import Foundation
 
 /// Ends what a client waits for when the application reports that its network has changed. The connections are then
-/// often dead, and nothing tells their sockets.
-final class PathWatch: @unchecked Sendable {
+/// often dead, and nothing tells their sockets. Closing the client ends all waits too.
+final class PathWatch: Sendable {
   /// The request began before the network changed, and has not ended since.
   struct ChangedError: Error {}
 
@@ -27,18 +27,31 @@ final class PathWatch: @unchecked Sendable {
   /// keeps devices that wake together from reconnecting together.
   static let grace = 0.5...1.5
 
-  private let lock = NSLock()
-  private var entries: [ObjectIdentifier: Entry] = [:]
+  private let entries = Locked<[ObjectIdentifier: Entry]>([:])
+  private let closed = Locked(false)
+
+  var isClosed: Bool { closed.withLock { $0 } }
+
+  func checkOpen() throws {
+    if isClosed { throw TidingsError(.closed, "The client is closed.") }
+  }
 
   func add(interrupt: @escaping @Sendable () -> Void) -> Wait {
     let wait = Wait(self, interrupt: interrupt)
-    lock.withLock { entries[ObjectIdentifier(wait)] = Entry(wait: wait) }
+    entries.withLock { $0[ObjectIdentifier(wait)] = Entry(wait: wait) }
+    if isClosed { interrupt() }
     return wait
+  }
+
+  /// Interrupts all waits, now and later.
+  func close() {
+    closed.withLock { $0 = true }
+    for entry in entries.withLock({ Array($0.values) }) { entry.wait?.interrupt() }
   }
 
   /// Interrupts the present waits that still exist after the grace.
   func reportChange() {
-    let present = lock.withLock { Array(entries.values) }
+    let present = entries.withLock { Array($0.values) }
     Task {
       try await Task.sleep(for: .seconds(Double.random(in: PathWatch.grace)))
       for entry in present { entry.wait?.interrupt() }
@@ -53,10 +66,11 @@ final class PathWatch: @unchecked Sendable {
     defer { withExtendedLifetime(wait) {} }
     _ = await withTaskCancellationHandler(operation: { await timer.result }, onCancel: { timer.cancel() })
     try Task.checkCancellation()
+    try checkOpen()
     return timer.isCancelled
   }
 
   private func forget(_ key: ObjectIdentifier) {
-    lock.withLock { entries[key] = nil }
+    entries.withLock { $0[key] = nil }
   }
 }

@@ -6,6 +6,7 @@ public struct TidingsClient: Sendable {
   public typealias Grants = @Sendable (_ topics: [String]) async throws -> [String: String]
 
   let transport: Transport
+  let publisher: Publisher
 
   /// Creates a client for the node at this address.
   ///
@@ -23,7 +24,8 @@ public struct TidingsClient: Sendable {
   ///   - addresses: The addresses of nodes of one cluster, such as `http://127.0.0.1:8080`.
   ///   - retryFor: How long a request is retried. A subscription that has started is retried without a limit.
   ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a
-  ///     refusal.
+  ///     refusal. If it throws or takes more than 10 s, it is retried like a request. If the user is signed out, throw a
+  ///     ``TidingsError`` of the kind ``TidingsError/Kind/authentication``, which ends the request.
   ///   - grants: Is called when the client first uses topics that the token does not allow, and again like `token`.
   ///     Topics that are used together share one call.
   ///   - onRetry: Is told each failure that will be retried, also of these two functions, and the delay.
@@ -47,8 +49,8 @@ public struct TidingsClient: Sendable {
         "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
     }
     transport = Transport(
-      nodes: nodes, tokens: token.map { TokenCache($0) }, grants: grants.map { GrantCache($0) }, retryFor: retryFor,
-      onRetry: onRetry)
+      nodes: nodes, credentials: Credentials(token: token, grants: grants), retryFor: retryFor, onRetry: onRetry)
+    publisher = Publisher(transport: transport)
   }
 
   /// Starts a subscription, and returns when it has started.
@@ -117,6 +119,15 @@ public struct TidingsClient: Sendable {
     transport.pathWatch.reportChange()
   }
 
+  /// Ends all calls and subscriptions, for example when the user signs out. Later calls fail.
+  ///
+  /// It does not wait for the publish queue: a message that was on its way fails with the outcome
+  /// ``TidingsError/Outcome/unknown``, and the others with ``TidingsError/Kind/notSent``.
+  public func close() {
+    transport.pathWatch.close()
+    Task { await publisher.advance() }
+  }
+
   /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest
   /// first.
   ///
@@ -148,153 +159,4 @@ public struct TidingsClient: Sendable {
     }
     return messages.reversed()
   }
-
-  /// Publishes a value as JSON, and returns when it is on disk.
-  ///
-  /// All attempts use one idempotency key, so the message is stored once.
-  ///
-  /// - Throws: A ``TidingsError``, whose ``TidingsError/outcome`` says whether the message may be stored anyway.
-  @discardableResult
-  public func publish(
-    _ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(),
-    options: PublishOptions = PublishOptions()
-  )
-    async throws -> PublishReceipt
-  {
-    try await publish(
-      topic, field: "data", value: encoder.encode(value), contentType: "application/json", options: options)
-  }
-
-  /// Publishes text, with the guarantees of ``publish(_:json:encoder:options:)``.
-  @discardableResult
-  public func publish(_ topic: String, text: String, options: PublishOptions = PublishOptions()) async throws
-    -> PublishReceipt
-  {
-    try await publish(
-      topic, field: "data", value: TidingsClient.encode(text), contentType: "text/plain; charset=utf-8",
-      options: options)
-  }
-
-  /// Publishes bytes, with the guarantees of ``publish(_:json:encoder:options:)``.
-  @discardableResult
-  public func publish(
-    _ topic: String, data: Data, contentType: String = "application/octet-stream",
-    options: PublishOptions = PublishOptions()
-  )
-    async throws -> PublishReceipt
-  {
-    try await publish(
-      topic, field: "data_base64", value: TidingsClient.encode(data), contentType: contentType, options: options)
-  }
-
-  /// Sends the message as an event in JSON, because URLSession would change a topic in a path and an event type in a
-  /// header.
-  private func publish(_ topic: String, field: String, value: Data, contentType: String, options: PublishOptions)
-    async throws -> PublishReceipt
-  {
-    struct Event: Encodable {
-      let topic, datacontenttype, key: String
-      let type, ttl, ifMatch: String?
-      let retain, close, stored: Bool
-      let properties: [String: [String]]?
-      let responseTopic: String?
-      let correlationBytes: Data?
-
-      enum CodingKeys: String, CodingKey {
-        case topic, datacontenttype, key, type, ttl, ifMatch, retain, close, stored, properties, responseTopic
-        case correlationBytes = "correlationData_base64"
-      }
-    }
-    struct Answer: Decodable {
-      struct Result: Decodable {
-        let position, cursor: String?
-        let duplicate, stored: Bool?
-        let error: Problem?
-      }
-      let results: [Result]
-    }
-
-    let key = options.key ?? UUID().uuidString
-    let event = Event(
-      topic: topic, datacontenttype: contentType, key: key, type: options.type,
-      ttl: options.timeToLive.map { String(format: "%.0fms", ($0 / .milliseconds(1)).rounded(.up)) },
-      ifMatch: options.ifMatch, retain: options.retain, close: options.close, stored: options.isStored,
-      properties: options.properties.isEmpty ? nil : options.properties, responseTopic: options.responseTopic,
-      correlationBytes: options.correlationData)
-    let body = try TidingsClient.encode(event).addingField(field, json: value)
-    do {
-      return try await transport.send(Transport.Request(path: "v1/publish", body: body, topics: [topic])) { reply in
-        let result = try reply.decode(Answer.self).results.first
-        if let problem = result?.error {
-          throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed)
-        }
-        if result?.stored == false { return PublishReceipt(position: "", cursor: "", isDuplicate: false) }
-        guard let position = result?.position, let cursor = result?.cursor else {
-          throw TidingsError.notANode(reply.node, outcome: .unknown)
-        }
-        return PublishReceipt(position: position, cursor: cursor, isDuplicate: result?.duplicate ?? false)
-      }
-    } catch var error as TidingsError {
-      error.key = key
-      throw error
-    }
-  }
-
-  private static func encode(_ value: some Encodable) throws -> Data {
-    let encoder = JSONEncoder()
-    encoder.outputFormatting = .withoutEscapingSlashes
-    return try encoder.encode(value)
-  }
-}
-
-/// The attributes of a message, and the conditions under which it is published.
-public struct PublishOptions: Sendable {
-  /// The event type.
-  public var type: String?
-  /// The idempotency key; random by default. Set it if your program may repeat the call.
-  public var key: String?
-  /// The time after which the message is no longer delivered. Without it, only retention limits its life.
-  public var timeToLive: Duration?
-  /// Makes the message the current value (retained message) of its topic.
-  public var retain: Bool
-  /// The position that the topic's newest message must have, or "0" for none.
-  public var ifMatch: String?
-  /// Makes the message the last one of its topic. With empty text and no type, it only closes the topic.
-  public var close: Bool
-  /// If false, the message only reaches those who are subscribed now.
-  public var isStored: Bool
-  /// Subscribers on every transport get these, such as `["traceparent": [context]]`.
-  public var properties: [String: [String]]
-  /// Where the receiver should publish its answer.
-  public var responseTopic: String?
-  /// What the receiver should send with its answer.
-  public var correlationData: Data?
-
-  /// Creates options. The defaults publish an ordinary, stored message.
-  public init(
-    type: String? = nil, key: String? = nil, timeToLive: Duration? = nil, retain: Bool = false, ifMatch: String? = nil,
-    close: Bool = false, isStored: Bool = true, properties: [String: [String]] = [:], responseTopic: String? = nil,
-    correlationData: Data? = nil
-  ) {
-    self.type = type
-    self.key = key
-    self.timeToLive = timeToLive
-    self.retain = retain
-    self.ifMatch = ifMatch
-    self.close = close
-    self.isStored = isStored
-    self.properties = properties
-    self.responseTopic = responseTopic
-    self.correlationData = correlationData
-  }
-}
-
-/// A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty.
-public struct PublishReceipt: Sendable {
-  /// Identifies the message within its cluster, for example for ``PublishOptions/ifMatch``.
-  public let position: String
-  /// Subscribe with this cursor to continue after this message.
-  public let cursor: String
-  /// Whether an earlier request with the same key has stored it. That can be an earlier attempt of the same call.
-  public let isDuplicate: Bool
 }

@@ -22,6 +22,13 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     case topicClosed
     /// The topic has changed since `ifMatch`, or the consumer exists with other topics.
     case conflict
+    /// The client did not send the message: the client is closed, or an earlier message of the topic failed and may
+    /// still be stored.
+    case notSent
+    /// The publish queue already holds 32 MiB of messages.
+    case queueFull
+    /// Your application has closed the client or the subscription.
+    case closed
   }
 
   /// Whether a publish that has failed may have stored its message anyway.
@@ -34,7 +41,7 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   }
 
   /// The cause of the failure.
-  public let kind: Kind
+  public internal(set) var kind: Kind
   /// What has happened and what to do about it, for people to read.
   public internal(set) var description: String
   /// The HTTP status, if there was a response.
@@ -54,7 +61,17 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   /// The same text as ``description``.
   public var errorDescription: String? { description }
 
-  init(_ kind: Kind, _ description: String, outcome: Outcome = .refused) {
+  /// How long the response asks the client to wait, for whatever reason.
+  var askedDelay: Duration? { retryAfter ?? advisedDelay }
+
+  /// Whether a new token or a new grant might help.
+  var isAboutCredentials: Bool { kind == .authentication || kind == .forbidden }
+
+  /// Gives any error of the library a kind.
+  init(_ error: any Error) { self = error as? TidingsError ?? TidingsError(.unavailable, "\(error)") }
+
+  /// Creates an error, for example in a token function or in your tests.
+  public init(_ kind: Kind, _ description: String, outcome: Outcome = .refused) {
     self.kind = kind
     self.description = description
     self.outcome = outcome
@@ -83,9 +100,8 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
 
   /// The same error, for a request that does not wait for its limit.
   var asLimit: TidingsError {
-    var error = TidingsError(.limit, description, outcome: outcome)
-    error.status = status
-    error.retryAfter = retryAfter
+    var error = self
+    error.kind = .limit
     return error
   }
 

@@ -6,7 +6,7 @@ import FoundationNetworking
 
 /// Sends a request until it succeeds, or until it is clear that it cannot. Requests go to one node until it fails, and
 /// then to the next.
-actor Transport {
+final class Transport: Sendable {
   /// The limit of the random delay doubles each time that all nodes have failed.
   static let firstBackoff = Duration.milliseconds(250)
   static let longestBackoff = Duration.seconds(10)
@@ -69,21 +69,31 @@ actor Transport {
   }
 
   let pathWatch = PathWatch()
-  private let nodes: [URL]
-  private let tokens: TokenCache?
-  private let grants: GrantCache?
-  private let retryFor: Duration
-  private let onRetry: @Sendable (TidingsError, Duration) -> Void
-  private var current = 0
-  private var hasReachedNode = false
+  let nodes: [URL]
+  let credentials: Credentials
+  let retryFor: Duration
+  let onRetry: @Sendable (TidingsError, Duration) -> Void
+  private let route = Locked(Route())
+
+  private struct Route {
+    var current = 0
+    var wrongAddresses: Set<Int> = []
+    var hasReachedNode = false
+  }
+
+  /// The end of one try.
+  struct Attempt<Value: Sendable>: Sendable {
+    let node: Int
+    let result: Result<Value, TidingsError>
+    var hasNetworkChanged = false
+  }
 
   init(
-    nodes: [URL], tokens: TokenCache?, grants: GrantCache?, retryFor: Duration,
+    nodes: [URL], credentials: Credentials, retryFor: Duration,
     onRetry: @escaping @Sendable (TidingsError, Duration) -> Void
   ) {
     self.nodes = nodes
-    self.tokens = tokens
-    self.grants = grants
+    self.credentials = credentials
     self.retryFor = retryFor
     self.onRetry = onRetry
   }
@@ -91,85 +101,95 @@ actor Transport {
   /// Returns what `read` makes of the reply. Its errors are handled like those of the request.
   func send<Value: Sendable>(_ request: Request, read: @Sendable (Reply) async throws -> Value) async throws -> Value {
     var request = request
-    let began = ContinuousClock.now
-    let deadline = began + retryFor
+    let deadline = ContinuousClock.now + retryFor
     var failures = 0
-    var wrongAddresses: Set<Int> = []
     var outcome = TidingsError.Outcome.refused
     var hasRenewed = false
     while true {
-      let index = current
-      var token: String?
-      var topics: [String] = []
-      var proofs: [String] = []
+      try pathWatch.checkOpen()
+      var proof: Proof?
       var failure: TidingsError
       do {
-        token = try await tokens?.get()
-        if let grants {
-          topics = Claims(of: token).topicsNeedingGrants(among: request.topics, toPublish: request.isPublish)
-          proofs = try await grants.get(topics)
+        let signedIn = try await credentials.get(request.topics.map(Topic.init))
+        proof = signedIn
+        let attempt = await attempt(request, signedIn, read: read)
+        if attempt.hasNetworkChanged { failures = 0 }
+        if case .failure(let error) = attempt.result, error.kind == .unavailable, !Task.isCancelled {
+          failOver(from: attempt.node)
         }
-        let result = try await read(
-          try await attempt(request, at: nodes[index], token: token, grants: proofs.filter { !$0.isEmpty }))
-        hasReachedNode = true
-        return result
+        return try attempt.result.get()
       } catch let error as TidingsError {
         failure = error
-      } catch let error as URLError {
-        try Task.checkCancellation()
-        failure = Transport.explain(error, node: nodes[index])
-      } catch is PathWatch.ChangedError {
-        failure = TidingsError(
-          .unavailable, "No answer from \(nodes[index]) since the network has changed.", outcome: .unknown)
-        failures = 0
       }
+      try Task.checkCancellation()
+      try pathWatch.checkOpen()
       if failure.outcome == .unknown { outcome = .unknown }
       failure.outcome = outcome
 
-      switch failure.kind {
-      case .authentication, .forbidden:
+      if failure.isAboutCredentials, let proof, credentials.canRenew, request.renews, !hasRenewed {
         // A new token or grant may allow more.
-        guard tokens != nil || !topics.isEmpty, request.renews, !hasRenewed else { throw failure }
-        await tokens?.discard(token)
-        await grants?.discard(proofs, of: topics)
+        proof.discard()
         hasRenewed = true
         continue
-      case .address:
-        wrongAddresses.insert(index)
-        // Once a node has answered, this is more likely a proxy that has no node at the moment.
-        if wrongAddresses.count == nodes.count, !hasReachedNode { throw failure }
-      case .unavailable:
-        if let wait = failure.retryAfter, !request.retriesForever, .now + wait > deadline { throw failure.asLimit }
-        if request.addsFilters, failure.status == 429, failures >= Transport.retriesAtLimit { throw failure.asLimit }
-      case .limit, .invalidRequest, .positionGone, .topicClosed, .conflict: throw failure
       }
+      guard failure.kind == .unavailable else { throw failure }
+      if let wait = failure.retryAfter, !request.retriesForever, .now + wait > deadline { throw failure.asLimit }
+      if request.addsFilters, failure.status == 429, failures >= Transport.retriesAtLimit { throw failure.asLimit }
 
       hasRenewed = false
       request.hasCaughtUp = false
       failures += 1
-      // Another request may have moved on already.
-      if index == current { current = (index + 1) % nodes.count }
-      var delay = backoff(failures: failures, retryAfter: failure.retryAfter ?? failure.advisedDelay)
+      var delay = backoff(failures: failures, retryAfter: failure.askedDelay)
       if !request.retriesForever {
         let left = deadline - .now
-        if left <= .zero, failures >= nodes.count {
-          var last = TidingsError(
-            .unavailable, "\(failure) Gave up after \(retryFor). Check the address and the cluster, and try again.")
-          last.status = failure.status
-          last.outcome = outcome
-          throw last
-        }
+        if left <= .zero, failures >= nodes.count { throw gaveUp(after: failure) }
         delay = max(.zero, min(delay, left))
       }
       onRetry(failure, delay)
       if try await pathWatch.pause(for: delay) { failures = 0 }
-      // The device may have slept for longer than the node remembers the key.
-      if request.isPublish, outcome == .unknown, .now - began > Transport.longestRetry {
-        throw TidingsError(
-          .unavailable, "\(failure) Gave up, because a retry this late could store the message twice.",
-          outcome: .unknown)
-      }
     }
+  }
+
+  /// Sends a request once. A failure that is worth another try has the kind `unavailable`.
+  func attempt<Value: Sendable>(_ request: Request, _ proof: Proof, read: @Sendable (Reply) async throws -> Value) async
+    -> Attempt<Value>
+  {
+    let index = route.withLock { $0.current }
+    var failure: TidingsError
+    do {
+      let value = try await read(try await exchange(request, at: nodes[index], proof))
+      route.withLock { $0.hasReachedNode = true }
+      return Attempt(node: index, result: .success(value))
+    } catch is PathWatch.ChangedError {
+      failure = TidingsError(
+        .unavailable, "No answer from \(nodes[index]) since the network has changed.", outcome: .unknown)
+      return Attempt(node: index, result: .failure(failure), hasNetworkChanged: true)
+    } catch let error as URLError {
+      failure = Transport.explain(error, node: nodes[index])
+    } catch {
+      failure = TidingsError(error)
+    }
+    if failure.kind == .address {
+      // Once a node has answered, this is more likely a proxy that has no node at the moment.
+      let isFinal = route.withLock { route in
+        route.wrongAddresses.insert(index)
+        return route.wrongAddresses.count == nodes.count && !route.hasReachedNode
+      }
+      if !isFinal { failure.kind = .unavailable }
+    }
+    return Attempt(node: index, result: .failure(failure))
+  }
+
+  /// Moves on from a node that has failed, unless another request has already.
+  func failOver(from node: Int) {
+    route.withLock { if $0.current == node { $0.current = (node + 1) % nodes.count } }
+  }
+
+  /// The error of a request whose time is over.
+  func gaveUp(after failure: TidingsError) -> TidingsError {
+    var last = failure
+    last.description += " Gave up after \(retryFor). Check the address and the cluster, and try again."
+    return last
   }
 
   /// Reports a failure that is not that of a request, and waits until the next attempt is due.
@@ -180,14 +200,15 @@ actor Transport {
   }
 
   /// Returns a random delay, so that clients that fail together do not retry together.
-  private func backoff(failures: Int, retryAfter: Duration?) -> Duration {
+  func backoff(failures: Int, retryAfter: Duration?) -> Duration {
     // Retry-After says nothing about the other nodes, so they are tried first.
     if let retryAfter, failures % nodes.count == 0 { return retryAfter * Double.random(in: 1...2) }
     let rounds = min((failures - 1) / nodes.count, 16)
     return min(Transport.longestBackoff, Transport.firstBackoff * (1 << rounds)) * Double.random(in: 0...1)
   }
 
-  private func attempt(_ request: Request, at node: URL, token: String?, grants: [String]) async throws -> Reply {
+  private func exchange(_ request: Request, at node: URL, _ proof: Proof) async throws -> Reply {
+    let (token, grants) = (proof.token.text, proof.grants.map(\.text).filter { !$0.isEmpty })
     let path = node.appendingPathComponent(request.path)
     var http = URLRequest(url: request.query.flatMap { URL(string: "\(path.absoluteString)?\($0)") } ?? path)
     http.httpMethod = request.isDeletion ? "DELETE" : request.body == nil ? "GET" : "POST"
@@ -196,7 +217,7 @@ actor Transport {
     http.setValue("application/json", forHTTPHeaderField: "Content-Type")
     let streamType = request.hasCaughtUp ? "text/event-stream" : "text/event-stream; catch-up=gzip"
     http.setValue(request.isStream ? streamType : "application/json", forHTTPHeaderField: "Accept")
-    if let token {
+    if !token.isEmpty {
       guard token.utf8.allSatisfy({ (0x20...0x7E).contains($0) }) else {
         throw TidingsError(
           .authentication,

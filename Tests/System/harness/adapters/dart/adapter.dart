@@ -15,6 +15,7 @@ final subscriptions = <String, TidingsSubscription>{};
 final readers = <String, StreamIterator<TidingsEvent>>{};
 final rooms = <String, String>{};
 final reported = <String, List<String>>{};
+final outcomes = <String, List<Future<Object?>>>{};
 final http = HttpClient();
 
 void main() {
@@ -22,20 +23,27 @@ void main() {
     line,
   ) async {
     final Command command = jsonDecode(line);
-    final reply = {'id': command['id']};
-    try {
-      reply['value'] = await run(command);
-    } on TidingsException catch (error) {
-      final kind = error.kind.name;
-      reply['error'] = {
-        'kind': '${kind[0].toUpperCase()}${kind.substring(1)}Error',
-        'message': '$error',
-        'outcome': error.maybeStored ? 'unknown' : 'refused',
-        'key': error.key,
-      };
-    }
+    final reply = {'id': command['id'], ...await outcome(run(command))};
     stdout.add(utf8.encode('${jsonEncode(reply)}\n'));
   }, onDone: () => exit(0));
+}
+
+Future<Map<String, Object?>> outcome(Future<Object?> call) async {
+  try {
+    return {'value': await call};
+  } on TidingsException catch (error) {
+    return {'error': describeError(error)};
+  }
+}
+
+Map<String, Object?> describeError(TidingsException error) {
+  final kind = error.kind.name;
+  return {
+    'kind': '${kind[0].toUpperCase()}${kind.substring(1)}Error',
+    'message': '$error',
+    'outcome': error.maybeStored ? 'unknown' : 'refused',
+    'key': error.key,
+  };
 }
 
 Future<Object?> run(Command command) async {
@@ -47,7 +55,7 @@ Future<Object?> run(Command command) async {
       return [
         ...['catch-up', 'addresses', 'own-ca', 'retry-reports', 'newest'],
         ...['message-cursors', 'grants', 'partial-refusal', 'presence'],
-        ...['changing-filters', 'connection-check'],
+        ...['changing-filters', 'connection-check', 'queue'],
       ];
     case 'reset':
       for (final client in clients.values) {
@@ -58,7 +66,19 @@ Future<Object?> run(Command command) async {
     case 'reported':
       return reported[name];
     case 'publish':
-      return {'duplicate': (await publish(client, command)).isDuplicate};
+      return publish(client, command);
+    case 'enqueue':
+      final calls = outcomes[name] = [];
+      for (final Command message in command['messages']) {
+        calls.add(outcome(publish(client, message)));
+        if (command['interval'] case final num interval) {
+          await Future<void>.delayed(seconds(interval));
+        }
+      }
+    case 'outcomes':
+      return outcomes[name]!.wait;
+    case 'close':
+      client.close();
     case 'subscribe':
       final lost = reported[name] = [];
       final started = subscriptions[name] = client.subscribe(
@@ -126,7 +146,7 @@ TidingsClient connect(Command command, List<String> retries) {
   return TidingsClient(
     address,
     fallbacks: fallbacks,
-    retryFor: const Duration(seconds: 1) * command['retryFor'],
+    retryFor: seconds(command['retryFor']),
     token: tokenUrl == null ? null : () => fetch(tokenUrl),
     grants: grantUrl == null
         ? null
@@ -136,22 +156,38 @@ TidingsClient connect(Command command, List<String> retries) {
   );
 }
 
-Future<PublishReceipt> publish(TidingsClient client, Command command) =>
-    client.publish(
-      command['topic'],
-      command['text'] ?? command['json'] ?? fromHex(command['hex']),
-      type: command['type'],
-      key: command['key'],
-      retain: command['retain'] == true,
-      closeTopic: command['close'] == true,
-      properties: {
-        for (final MapEntry(:key, :value)
-            in (command['properties'] ?? {}).entries)
-          key: strings(value),
-      },
-      responseTopic: command['responseTopic'],
-      correlationData: fromHex(command['correlation']),
-    );
+Future<Object?> publish(TidingsClient client, Command command) async {
+  final receipt = await client.publish(
+    command['topic'],
+    command['text'] ??
+        command['json'] ??
+        fromHex(command['hex']) ??
+        'x' * command['size'],
+    stored: command['stored'] != false,
+    ifMatch: command['ifMatch'],
+    timeToLive: command['ttl'] == null ? null : seconds(command['ttl']),
+    type: command['type'],
+    key: command['key'],
+    retain: command['retain'] == true,
+    closeTopic: command['close'] == true,
+    properties: {
+      for (final MapEntry(:key, :value)
+          in (command['properties'] ?? {}).entries)
+        key: strings(value),
+    },
+    responseTopic: command['responseTopic'],
+    correlationData: fromHex(command['correlation']),
+  );
+  return describeReceipt(receipt);
+}
+
+Map<String, Object?> describeReceipt(PublishReceipt receipt) => {
+  'duplicate': receipt.isDuplicate,
+  'dropped': receipt.isDropped,
+  'position': receipt.position,
+};
+
+Duration seconds(num count) => const Duration(seconds: 1) * count;
 
 StartAt start(Command command) => switch (command) {
   {'cursor': final String cursor} => StartAt.cursor(

@@ -35,7 +35,7 @@ final checks = <String, Future<void> Function()>{
     final clients = [client, unreachable, signingIn, granting];
     final calls = [
       for (final each in clients.skip(1)) ...[
-        fails(each.publish(topic, ''), TidingsErrorKind.closed),
+        fails(each.publish(topic, ''), TidingsErrorKind.notSent),
         fails(each.history(topic), TidingsErrorKind.closed),
         fails(each.subscribe([topic]).ready, TidingsErrorKind.closed),
       ],
@@ -50,7 +50,7 @@ final checks = <String, Future<void> Function()>{
       each.close();
     }
     await Future.wait(calls);
-    await fails(client.publish(topic, ''), TidingsErrorKind.closed);
+    await fails(client.publish(topic, ''), TidingsErrorKind.notSent);
   },
   'a paused listener loses nothing': () async {
     final subscription = client.subscribe([topic]);

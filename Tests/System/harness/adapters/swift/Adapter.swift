@@ -9,8 +9,13 @@ import FoundationNetworking
 @main @MainActor
 enum Adapter {
   struct Command: Decodable {
-    let id: Int
-    let op: String
+    let id: Int!
+    let op: String!
+    let messages: [Command]?
+    let ifMatch: String?
+    let ttl, interval: Double?
+    let size, index: Int?
+    let stored: Bool?
     let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic,
       correlation, user, position, loadUrl, upTo, member, secret, group, filter, url: String?
     let properties: [String: [String]]?
@@ -50,6 +55,7 @@ enum Adapter {
   static var rooms: [String: Presence] = [:]
   static var workers: [String: Task<Void, any Error>] = [:]
   static var tasks: [Task<Void, Never>] = []
+  static var handles: [String: [PublishHandle]] = [:]
   static var notes: [String: Notes] = [:]
   static var newestItems: [String: Item] = [:]
 
@@ -67,31 +73,30 @@ enum Adapter {
   }
 
   static func answer(_ command: Command) async throws {
-    var reply: [String: Any] = ["id": command.id]
+    var reply: [String: Any] = ["id": command.id!]
     do {
       reply["value"] = try await run(command)
     } catch is CancellationError {
       return
     } catch let error as TidingsError {
-      let kind = error.kind.rawValue.prefix(1).uppercased() + error.kind.rawValue.dropFirst() + "Error"
-      reply["error"] = [
-        "kind": kind, "message": error.description, "outcome": error.outcome.rawValue, "key": error.key,
-      ]
+      reply["error"] = describe(error)
     }
     FileHandle.standardOutput.write(try JSONSerialization.data(withJSONObject: reply) + Data("\n".utf8))
   }
 
   static func run(_ command: Command) async throws -> Any? {
     let name = command.name ?? ""
-    switch command.op {
+    switch command.op! {
     case "features":
       return [
         "addresses", "retry-reports", "message-cursors", "newest", "grants", "partial-refusal", "connection-check",
         "consumers", "load", "moderation", "catch-up", "changing-filters", "presence", "signing", "workers",
+        "queue", "cancel",
       ]
     case "reset":
       for task in tasks { task.cancel() }
       for worker in workers.values { worker.cancel() }
+      for client in clients.values { client.close() }
       (tasks, clients, subscriptions, rooms, workers) = ([], [:], [:], [:], [:])
     case "connect":
       var token: (@Sendable () async throws -> String?)?
@@ -115,8 +120,28 @@ enum Adapter {
         command.urls!, retryFor: .seconds(command.retryFor!), token: token, grants: grants,
         onRetry: { error, _ in retries.add(error.description) })
     case "reported": return notes[name]!.all
-    case "publish":
-      return ["duplicate": try await publish(command, clients[command.client!]!, to: command.topic!).isDuplicate]
+    case "publish": return describe(try await publish(command, clients[command.client!]!))
+    case "enqueue":
+      let client = clients[command.client!]!
+      handles[name] = []
+      for message in command.messages! {
+        handles[name]!.append(enqueue(message, client))
+        if let interval = command.interval { try await Task.sleep(for: .seconds(interval)) }
+      }
+    case "outcomes":
+      var outcomes: [[String: Any]] = []
+      for handle in handles[name]! {
+        do {
+          outcomes.append(["value": describe(try await handle.value)])
+        } catch let error as TidingsError {
+          outcomes.append(["error": describe(error)])
+        } catch is CancellationError {
+          outcomes.append(["error": ["kind": "Cancelled", "message": ""]])
+        }
+      }
+      return outcomes
+    case "cancel": handles[name]![command.index!].cancel()
+    case "close": clients[command.client!]!.close()
     case "subscribe":
       let fallback: Start = command.retained == true ? .retained : command.since == "earliest" ? .earliest : .latest
       let start = command.cursor.map(Start.cursor) ?? command.last.map(Start.last) ?? fallback
@@ -180,13 +205,13 @@ enum Adapter {
     case "stopWork", "awaitWork":
       if command.op == "stopWork" { workers[name]!.cancel() }
       try await workers[name]!.value
-    case "cancel":
+    case "cancelTake":
       // Waits for an item, and gives up after `count` microseconds.
       let reader = Task { [subscription = subscriptions[name]!] in try await subscription.next() }
       try await Task.sleep(for: .microseconds(command.count!))
       reader.cancel()
       if case .failure(let error) = await reader.result { return error is CancellationError }
-    default: fatalError("unknown command \(command.op)")
+    default: fatalError("unknown command \(command.op!)")
     }
     return nil
   }
@@ -221,14 +246,39 @@ enum Adapter {
     }
   }
 
-  static func publish(_ command: Command, _ client: TidingsClient, to topic: String) async throws -> PublishReceipt {
-    let options = PublishOptions(
-      type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false,
-      properties: command.properties ?? [:], responseTopic: command.responseTopic,
+  static func options(_ command: Command) -> PublishOptions {
+    PublishOptions(
+      type: command.type, key: command.key, timeToLive: command.ttl.map { .seconds($0) },
+      retain: command.retain ?? false, ifMatch: command.ifMatch, close: command.close ?? false,
+      isStored: command.stored ?? true, properties: command.properties ?? [:], responseTopic: command.responseTopic,
       correlationData: command.correlation.map(bytes))
-    if let text = command.text { return try await client.publish(topic, text: text, options: options) }
+  }
+
+  static func text(_ command: Command) -> String? {
+    command.text ?? command.size.map { String(repeating: "x", count: $0) }
+  }
+
+  static func publish(_ command: Command, _ client: TidingsClient) async throws -> PublishReceipt {
+    let (topic, options) = (command.topic!, options(command))
+    if let text = text(command) { return try await client.publish(topic, text: text, options: options) }
     guard let hex = command.hex else { return try await client.publish(topic, json: command.json, options: options) }
     return try await client.publish(topic, data: bytes(hex), options: options)
+  }
+
+  static func enqueue(_ command: Command, _ client: TidingsClient) -> PublishHandle {
+    let (topic, options) = (command.topic!, options(command))
+    if let text = text(command) { return client.enqueue(topic, text: text, options: options) }
+    guard let hex = command.hex else { return client.enqueue(topic, json: command.json, options: options) }
+    return client.enqueue(topic, data: bytes(hex), options: options)
+  }
+
+  static func describe(_ receipt: PublishReceipt) -> [String: Any] {
+    ["duplicate": receipt.isDuplicate, "dropped": receipt.isDropped, "position": receipt.position]
+  }
+
+  static func describe(_ error: TidingsError) -> [String: String?] {
+    let kind = error.kind.rawValue.prefix(1).uppercased() + error.kind.rawValue.dropFirst() + "Error"
+    return ["kind": kind, "message": error.description, "outcome": error.outcome.rawValue, "key": error.key]
   }
 
   static func bytes(_ hex: String) -> Data {
