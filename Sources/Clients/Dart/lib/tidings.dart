@@ -12,4 +12,7 @@ export 'src/events.dart' show TidingsEvent, TidingsGap, TidingsMessage;
 export 'src/exception.dart' show TidingsErrorKind, TidingsException;
 export 'src/presence.dart' show PresenceMember, PresenceOptions, RoomPresence;
 export 'src/publisher.dart' show PublishReceipt;
+export 'src/reader.dart' show TidingsConnectionState;
+export 'src/state.dart' show StateUpdate, TidingsState;
 export 'src/subscription.dart' show StartAt, TidingsSubscription;
+export 'src/value.dart' show CurrentValue;

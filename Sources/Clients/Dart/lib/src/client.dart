@@ -9,9 +9,12 @@ import 'events.dart';
 import 'exception.dart';
 import 'presence.dart';
 import 'publisher.dart';
+import 'reader.dart';
 import 'scope.dart';
+import 'state.dart';
 import 'subscription.dart';
 import 'transport.dart';
+import 'value.dart';
 
 /// Talks to one cluster, as one user. Create a client when the user signs in,
 /// and [close] it when the user signs out.
@@ -25,10 +28,10 @@ interface class TidingsClient {
   /// Creates a client for the node at [address], without connecting yet. If
   /// that node fails, the client tries the [fallbacks] in turn.
   ///
-  /// [publish] and [history] are retried for [retryFor], which can be up to
-  /// nine minutes. Subscriptions are retried without a limit. [onRetry] is told
-  /// each failure that will be retried; by default, it writes to the log of
-  /// `dart:developer`.
+  /// Calls such as [publish] and [get] are retried for [retryFor], which can be
+  /// up to nine minutes. Subscriptions and states are retried without a limit.
+  /// [onRetry] is told each failure that will be retried; by default, it writes
+  /// to the log of `dart:developer`.
   ///
   /// Pass [createHttpClient] for your own CA or proxy. It must return a new
   /// client each time, because [checkConnection] closes the previous one.
@@ -68,14 +71,16 @@ interface class TidingsClient {
   final Publisher _publisher;
 
   /// Starts a subscription. A filter is a topic, in which `+` can stand for one
-  /// level and `#` for all remaining ones.
+  /// level and `#` for all remaining ones. The list can be empty; see
+  /// [TidingsSubscription.add].
   ///
   /// With [newest], a subscription that is behind skips to the newest message
   /// of each topic. With [presence], it also follows who is online.
   ///
   /// If the user may not read one of the filters, or no longer, the stream ends
   /// with [TidingsErrorKind.forbidden]. With [onRefused], it calls that function
-  /// instead and continues, until it loses its last filter.
+  /// instead and continues, until it loses its last filter. A subscription whose
+  /// filters you change continues in any case.
   TidingsSubscription subscribe(
     Iterable<String> filters, {
     StartAt from = StartAt.latest,
@@ -84,6 +89,66 @@ interface class TidingsClient {
     void Function(String filter, TidingsException error)? onRefused,
   }) =>
       startSubscription(_transport, filters, from, presence, newest, onRefused);
+
+  /// Follows the current values (retained messages) of all topics that match
+  /// [filter], such as `lots/+`.
+  ///
+  /// Beyond [maxBytes], 64 MiB by default, the state ends with
+  /// [TidingsErrorKind.tooLarge]. A value counts as its payload, its topic and
+  /// 512 bytes.
+  TidingsState state(String filter, {int maxBytes = maxStateBytes}) =>
+      startState(_transport, filter, maxBytes);
+
+  /// Reads the current value of one topic, and the version that a conditional
+  /// write needs. It does not wait for the messages in the publish queue.
+  Future<CurrentValue> get(String topic) async {
+    if (topic.isEmpty) {
+      throw const TidingsException(
+        TidingsErrorKind.invalidRequest,
+        'Pass a topic, such as lots/7.',
+      );
+    }
+    return _transport.send(
+      Request.value(topic),
+      (response) => readValue(topic, response),
+    );
+  }
+
+  /// Publishes [data] as the topic's current value, like [publish] with `retain`.
+  ///
+  /// With the [CurrentValue.version] as [ifMatch], it fails with
+  /// [TidingsErrorKind.conflict] if somebody has published to the topic since.
+  Future<PublishReceipt> set(
+    String topic,
+    Object? data, {
+    String? ifMatch,
+    Duration? timeToLive,
+    String? type,
+    String? contentType,
+    String? key,
+  }) => publish(
+    topic,
+    data,
+    retain: true,
+    ifMatch: ifMatch,
+    timeToLive: timeToLive,
+    type: type,
+    contentType: contentType,
+    key: key,
+  );
+
+  /// Removes the topic's current value, with the guarantees of [set]. The
+  /// topic's history stays.
+  Future<PublishReceipt> clear(String topic, {String? ifMatch}) {
+    final key = _newKey();
+    final event = {
+      'topic': topic,
+      'key': key,
+      'type': 'tidings.cleared',
+      'ifMatch': ?ifMatch,
+    };
+    return _publisher.add(topic, key, encodeJson(event), isStored: true);
+  }
 
   /// Publishes a message, and completes when it is on disk. A [String] is sent
   /// as text, a [Uint8List] as bytes, and any other [data] as JSON.
@@ -100,8 +165,8 @@ interface class TidingsClient {
   /// * [type] is the event type, such as `created`.
   /// * After [timeToLive], the message is no longer delivered.
   /// * [retain] makes it the retained message (current value) of its topic.
-  /// * [ifMatch] is the position that the topic's newest message must have, or
-  ///   `0` if the topic must be empty.
+  /// * [ifMatch] is the version (see [get]) or the position that the topic's
+  ///   newest message must have, or `0` if the topic must be empty.
   /// * [closeTopic] makes it the last message of its topic.
   /// * If [stored] is false, it reaches only those who are subscribed now.
   ///   Such a message is sent within 1 s or dropped, and never retried: see
@@ -159,7 +224,7 @@ interface class TidingsClient {
   ///
   /// To scroll back, pass the position of the oldest message that you have as
   /// [before]. With the result of [TidingsSubscription.ready] or
-  /// [TidingsSubscription.setFilters] as [upTo], the history ends exactly where
+  /// [TidingsSubscription.add] as [upTo], the history ends exactly where
   /// that subscription begins.
   Future<List<TidingsMessage>> history(
     String topic, {
@@ -213,7 +278,7 @@ interface class TidingsClient {
   /// their cursors, and requests that wait are repeated.
   void checkConnection() => _transport.replaceConnections();
 
-  /// Ends all subscriptions, connections and timers. It does not wait for the
+  /// Ends all subscriptions, states and timers. It does not wait for the
   /// publish queue: a message that was on its way fails with
   /// [TidingsException.maybeStored], and the others with
   /// [TidingsErrorKind.notSent]. Other calls fail with [TidingsErrorKind.closed].

@@ -53,13 +53,19 @@ final class Credential {
       final now = DateTime.now();
       final left = (expiry * 1000).round() - now.millisecondsSinceEpoch;
       final usable = max(left ~/ 2, left - _renewBefore.inMilliseconds);
-      if (left > 0) _renewAt = now.add(Duration(milliseconds: usable));
+      if (left <= 0) return;
+      _renewAt = now.add(Duration(milliseconds: usable));
+      _expiresAt = now.add(Duration(milliseconds: left));
     }
   }
 
   /// What a request carries.
   final String text;
   DateTime? _renewAt;
+  DateTime? _expiresAt;
+
+  /// Whether a node would refuse this credential for its age.
+  bool get isExpired => _expiresAt?.isBefore(DateTime.now()) ?? false;
 
   /// Whether a new request may still use this credential.
   bool get isFresh => _renewAt?.isAfter(DateTime.now()) ?? true;
@@ -137,10 +143,7 @@ final class Credentials {
     Iterable<String> filters, {
     required bool toPublish,
   }) async {
-    final token = switch (_token) {
-      final token? when token.isFresh => token,
-      _ => await (_tokenCall ??= _renewToken()),
-    };
+    final token = await this.token();
     final allowed = [
       if (_claims(token.text)['tidings']
           case final Map<String, Object?> permissions)
@@ -150,7 +153,7 @@ final class Credentials {
     bool needsGrant(String topic) =>
         _fetchGrants != null &&
         !hasWildcard(topic) &&
-        !allowed.any((filter) => _matches(filter, topic));
+        !allowed.any((filter) => matches(filter, topic));
 
     final (complete, missing) = (<String>[], <String>[]);
     final known = <String, Credential>{};
@@ -179,6 +182,12 @@ final class Credentials {
       ],
     );
   }
+
+  /// Returns the user's token.
+  Future<Credential> token() async => switch (_token) {
+    final token? when token.isFresh => token,
+    _ => await (_tokenCall ??= _renewToken()),
+  };
 
   Future<Credential> _renewToken() async {
     try {
@@ -265,8 +274,9 @@ Map<String, Object?> _claims(String token) {
   }
 }
 
-/// At the first level, a wildcard does not match a topic that begins with `$`.
-bool _matches(String filter, String topic) {
+/// Whether a filter matches a topic. At the first level, a wildcard does not
+/// match a topic that begins with `$`.
+bool matches(String filter, String topic) {
   if (topic.startsWith(r'$') && !filter.startsWith(r'$')) return false;
   final (wanted, levels) = (filter.split('/'), topic.split('/'));
   for (final (index, level) in wanted.indexed) {

@@ -8,8 +8,9 @@ import 'exception.dart';
 sealed class TidingsEvent {
   const TidingsEvent({this.cursor});
 
-  /// Lets a later subscription continue after this event. It is null for the
-  /// retained messages at the start of a subscription, and in a history.
+  /// Lets a later subscription continue after this event. It is null in a
+  /// history, and before the last of the messages with which a subscription
+  /// starts, such as its retained messages.
   final String? cursor;
 }
 
@@ -49,6 +50,8 @@ final class TidingsMessage extends TidingsEvent {
     this.sender,
     this.position,
     this.isRetained = false,
+    this.setsValue = false,
+    this.expiresAt,
     this.properties = const {},
     this.responseTopic,
     this.correlationData,
@@ -79,6 +82,12 @@ final class TidingsMessage extends TidingsEvent {
   /// Whether this is a retained message at the start of a subscription.
   final bool isRetained;
 
+  /// Whether this message became the current value of its topic.
+  final bool setsValue;
+
+  /// When the message's time to live ends, on this device's clock.
+  final DateTime? expiresAt;
+
   /// Trace context, CloudEvents attributes, and the user properties of MQTT.
   final Map<String, List<String>> properties;
 
@@ -101,26 +110,37 @@ final class TidingsMessage extends TidingsEvent {
   /// The payload as bytes.
   Uint8List get bytes => _data is Uint8List ? _data : utf8.encode(text);
 
-  /// The payload as a JSON value. Throws a [FormatException] if it is not JSON.
-  Object? get json => _data is Uint8List || _data is String && !_isJson
-      ? jsonDecode(text)
-      : _data;
+  /// The payload as a JSON value. If it is not JSON, this throws a
+  /// [TidingsException] of the kind [TidingsErrorKind.invalidValue].
+  Object? get json {
+    try {
+      return _data is Uint8List || _data is String && !_isJson
+          ? jsonDecode(text)
+          : _data;
+    } on FormatException catch (error) {
+      throw _invalid('JSON: ${error.message}');
+    }
+  }
 
   /// Converts a JSON object to your class, as in `decode(Order.fromJson)`.
   ///
-  /// Throws a [FormatException] if the payload is not what [fromJson] expects.
-  /// That does not affect the subscription.
+  /// If the payload is not what [fromJson] expects, this throws like [json].
+  /// That affects neither the subscription nor the other values of a state.
   T decode<T>(T Function(Map<String, dynamic> json) fromJson) {
     try {
       return fromJson(json as Map<String, dynamic>);
-    } on TypeError catch (error, stack) {
+    } catch (error, stack) {
       // Any publisher can send any JSON, so a failed cast is not a bug here.
-      Error.throwWithStackTrace(
-        FormatException('The message $position of $topic is not a $T: $error'),
-        stack,
-      );
+      if (error is! TypeError && error is! FormatException) rethrow;
+      Error.throwWithStackTrace(_invalid('a $T: $error'), stack);
     }
   }
+
+  TidingsException _invalid(String expected) => TidingsException(
+    TidingsErrorKind.invalidValue,
+    'The message $position of $topic is not $expected',
+    topics: [topic],
+  );
 
   @override
   String toString() => 'TidingsMessage($topic, $position)';
@@ -136,13 +156,27 @@ final _jsonType = RegExp(
   caseSensitive: false,
 );
 
-/// Reads the data of the event `tidings.gap`.
-TidingsGap parseGap(Map<String, Object?> json, String? cursor) => TidingsGap(
-  json.optional('reason') ?? '',
-  strings(json['topics']),
-  skipped: json.optional('skipped'),
-  cursor: cursor,
-);
+/// What a message counts towards the limit of a state.
+int costOf(TidingsMessage message) =>
+    message.bytes.length + message.topic.length + 512;
+
+/// Reads the data of the event `tidings.gap`, or throws a [FormatException].
+TidingsGap parseGap(Object? json, String? cursor) =>
+    json is Map<String, Object?>
+    ? TidingsGap(
+        json.optional('reason') ?? '',
+        strings(json['topics']),
+        skipped: json.optional('skipped'),
+        cursor: cursor,
+      )
+    : throw const FormatException('A gap is not an object');
+
+/// Converts a remaining time to live, such as `29950ms`.
+DateTime? parseExpiry(String? timeToLive) => timeToLive == null
+    ? null
+    : DateTime.now().add(
+        Duration(milliseconds: int.parse(timeToLive.replaceFirst('ms', ''))),
+      );
 
 /// Reads a message as a node sends it, or throws a [FormatException].
 TidingsMessage parseMessage(Object? json, [String? cursor]) {
@@ -162,6 +196,8 @@ TidingsMessage parseMessage(Object? json, [String? cursor]) {
       sender: json.optional('sender'),
       position: json.optional('position'),
       isRetained: json['retained'] == true,
+      setsValue: json['retain'] == true,
+      expiresAt: parseExpiry(json.optional('ttl')),
       properties: properties.map(
         (name, values) => MapEntry(name, strings(values)),
       ),
@@ -182,6 +218,11 @@ extension Fields on Map<String, Object?> {
     final T? value => value,
     _ => throw FormatException('The field $name is not a $T'),
   };
+
+  /// Returns a field, or throws a [FormatException] if it is missing.
+  T required<T extends Object>(String name) =>
+      optional<T>(name) ??
+      (throw FormatException('The field $name is missing'));
 
   /// Returns a field in base64.
   Uint8List? bytes(String name) => switch (optional<String>(name)) {

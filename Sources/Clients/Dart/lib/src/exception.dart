@@ -28,7 +28,7 @@ enum TidingsErrorKind {
   /// The topic accepts no more messages.
   topicClosed,
 
-  /// The topic has changed since the position in `ifMatch`.
+  /// Somebody has published to the topic since the version in `ifMatch`.
   conflict,
 
   /// The client did not send the message: the client is closed, or an earlier
@@ -37,6 +37,15 @@ enum TidingsErrorKind {
 
   /// The publish queue already holds 32 MiB of messages.
   queueFull,
+
+  /// The current values of a filter are more than the client may hold.
+  tooLarge,
+
+  /// A message's payload is not the JSON that your application expects.
+  invalidValue,
+
+  /// Your application removed a filter while its `add` was waiting.
+  cancelled,
 
   /// Your application has closed the client or the subscription.
   closed,
@@ -50,6 +59,7 @@ final class TidingsException implements Exception {
     this.message, {
     this.statusCode,
     this.topics = const [],
+    this.refusals = const [],
     this.retryAfter,
     this.maybeStored = false,
     this.key,
@@ -66,6 +76,9 @@ final class TidingsException implements Exception {
 
   /// The refused filters of a subscription, if the node has listed them.
   final List<String> topics;
+
+  /// If a node has refused all filters of a request: the reason for each.
+  final List<TidingsException> refusals;
 
   /// How long the node has asked the client to wait.
   final Duration? retryAfter;
@@ -84,6 +97,10 @@ final class TidingsException implements Exception {
 
 /// Lets each layer of the library add what it knows.
 extension Amending on TidingsException {
+  /// Whether the same request can succeed later.
+  bool get isTemporary =>
+      kind == TidingsErrorKind.unavailable || kind == TidingsErrorKind.limit;
+
   /// Whether a new token or a new grant might help.
   bool get isAboutCredentials =>
       kind == TidingsErrorKind.authentication ||
@@ -93,13 +110,15 @@ extension Amending on TidingsException {
   TidingsException copyWith({
     TidingsErrorKind? kind,
     String? message,
+    List<String>? topics,
     bool? maybeStored,
     String? key,
   }) => TidingsException(
     kind ?? this.kind,
     message ?? this.message,
     statusCode: statusCode,
-    topics: topics,
+    topics: topics ?? this.topics,
+    refusals: refusals,
     retryAfter: retryAfter,
     maybeStored: maybeStored ?? this.maybeStored,
     key: key ?? this.key,
@@ -145,7 +164,11 @@ TidingsException refusal(
     kind,
     '${problem['detail'] ?? '$node answers with status $status.'}$advice',
     statusCode: status,
-    topics: strings(problem['topics']),
+    topics: strings(problem['topic'] ?? problem['topics']),
+    refusals: [
+      if (problem['refused'] case final List<Object?> entries)
+        for (final entry in entries) refusalOfFilter(entry, node),
+    ],
     retryAfter: switch (problem['retryAfter'] ?? retryAfter) {
       final int seconds && > 0 && < 1 << 32 => Duration(seconds: seconds),
       _ => null,
@@ -153,6 +176,21 @@ TidingsException refusal(
     maybeStored: status >= 500 && problem['outcome'] != 'refused',
   );
 }
+
+/// Reads the notice `tidings.refused`, or throws a [FormatException].
+TidingsException refusalOfFilter(Object? json, String node) => switch (json) {
+  final Map<String, Object?> entry &&
+      {'topic': String(), 'status': final int status} =>
+    refusal(status, entry, node),
+  _ => throw const FormatException('A refusal has no topic or no status'),
+};
+
+/// The failure of a state or a start that has more than [limit] bytes.
+TidingsException tooLarge(int limit) => TidingsException(
+  TidingsErrorKind.tooLarge,
+  'The values of the filter need more than $limit bytes. Use a narrower filter, '
+  'or a state with a higher maxBytes.',
+);
 
 /// Returns the strings in a JSON list, or the one string that replaces it.
 List<String> strings(Object? json) => List.unmodifiable(

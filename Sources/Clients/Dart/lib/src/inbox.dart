@@ -2,21 +2,22 @@ import 'dart:async';
 import 'dart:collection';
 
 import 'events.dart';
-import 'scope.dart';
+import 'reader.dart';
 
 const _mostEvents = 1000;
 const _mostCharacters = 4 * 1024 * 1024;
 
-/// An event, its size, and the subscription's cursor after it.
-typedef Delivery = ({TidingsEvent event, int size, String? cursor});
+/// An event, its size, and the subscription's place after it.
+typedef Delivery = ({TidingsEvent event, int size, Place place});
 
 /// Holds what a subscription has received until its listener wants it.
 ///
 /// The buffer of a [StreamController] would not do: it has no limit, and it
 /// does not say when an event is delivered, which is when the cursor moves.
 final class Inbox {
-  /// Creates an inbox that calls [onCancel] when its listener has gone.
-  Inbox(this.cursor, {required void Function() onCancel}) {
+  /// Creates an inbox that calls [onProgress] when its listener has got an
+  /// event, and [onCancel] when the listener has gone.
+  Inbox({required this.onProgress, required void Function() onCancel}) {
     _controller
       ..onListen = _deliverSoon
       ..onResume = _deliverSoon
@@ -24,14 +25,15 @@ final class Inbox {
   }
 
   /// The place after the last event that the listener has got.
-  String? cursor;
+  Place place = (cursor: null, filters: const {});
+
+  /// Tells the reader that there is room.
+  final void Function() onProgress;
 
   final _controller = StreamController<TidingsEvent>(sync: true);
   final _waiting = Queue<Delivery>();
   var _size = 0;
-  var _kept = 0;
   var _isScheduled = false;
-  Completer<void>? _progress;
   void Function()? _end;
 
   /// The events, for one listener.
@@ -50,33 +52,22 @@ final class Inbox {
     _deliverSoon();
   }
 
-  /// Moves the cursor that follows everything in the inbox.
-  void advance(String next) {
+  /// Moves the place that follows everything in the inbox.
+  void advance(Place next) {
     if (isEmpty) {
-      cursor = next;
+      place = next;
     } else {
       final last = _waiting.removeLast();
-      _waiting.add((event: last.event, size: last.size, cursor: next));
+      _waiting.add((event: last.event, size: last.size, place: next));
     }
   }
 
-  /// Protects the events that wait from [rewind]. No cursor leads back to the
-  /// retained messages or the gap with which a stream has started.
-  void keep() => _kept = _waiting.length;
-
-  /// Forgets all that a node can send again, and returns the cursor from which
-  /// it does.
-  String? rewind() {
-    while (_waiting.length > _kept) {
-      _waiting.removeLast();
-    }
+  /// Drops events that the listener no longer wants.
+  void removeWhere(bool Function(TidingsEvent) isUnwanted) {
+    _waiting.removeWhere((each) => isUnwanted(each.event));
     _size = _waiting.fold(0, (sum, each) => sum + each.size);
-    return isEmpty ? cursor : _waiting.last.cursor;
+    onProgress();
   }
-
-  /// Waits until the listener has got another event.
-  Future<void> progress(Scope scope, {Duration? timeout}) =>
-      scope.wait((_progress ??= Completer()).future, timeout: timeout);
 
   /// Ends the stream after the events that wait, or at once if [discard] is set.
   void close({Object? error, StackTrace? stack, bool discard = false}) {
@@ -98,10 +89,8 @@ final class Inbox {
       while (!isEmpty && _controller.hasListener && !_controller.isPaused) {
         final next = _waiting.removeFirst();
         _size -= next.size;
-        if (_kept > 0) _kept--;
-        cursor = next.cursor;
-        _progress?.complete();
-        _progress = null;
+        place = next.place;
+        onProgress();
         _controller.add(next.event);
       }
       if (isEmpty && !_controller.isClosed) _end?.call();

@@ -1,3 +1,6 @@
+import 'dart:convert';
+
+import 'credentials.dart';
 import 'events.dart';
 
 /// Makes a subscription follow who is online in its topics.
@@ -23,6 +26,13 @@ final class PresenceOptions {
 
   /// A JSON value of up to 1,024 bytes that the others see, such as a status.
   final Object? data;
+}
+
+/// Applies the options to a subscription's filters.
+extension Coverage on PresenceOptions {
+  /// Whether presence covers this filter.
+  bool covers(String filter) =>
+      topics?.contains(filter) ?? !hasWildcard(filter);
 }
 
 /// Someone who is online in a topic, with one or more connections.
@@ -67,8 +77,9 @@ final class RoomPresence {
   final List<PresenceMember> left;
 }
 
-/// Returns the state after the notice `tidings.presence`.
-RoomPresence applyPresence(
+/// Returns the state after the notice `tidings.presence`, or null if nothing
+/// has changed. Each reconnect brings all lists again.
+RoomPresence? applyPresence(
   String topic,
   RoomPresence? previous,
   Map<String, Object?> notice,
@@ -90,11 +101,24 @@ RoomPresence applyPresence(
     ...listed('joined'),
   };
   listed('left').keys.forEach(after.remove);
+  final count = notice.optional<int>('count') ?? after.length;
+  bool isKnown(PresenceMember member) =>
+      before.containsKey(member.id) &&
+      jsonEncode(before[member.id]!.data, toEncodable: _describe) ==
+          jsonEncode(member.data, toEncodable: _describe);
+  if (count == previous?.count &&
+      after.length == before.length &&
+      after.values.every(isKnown)) {
+    return null;
+  }
   return RoomPresence(
     topic,
     List.unmodifiable(after.values),
-    count: notice.optional('count') ?? after.length,
+    count: count,
     joined: [...after.values.where((member) => !before.containsKey(member.id))],
     left: [...before.values.where((member) => !after.containsKey(member.id))],
   );
 }
+
+/// A member's data can have a number such as 1e999, which Dart refuses to write.
+String _describe(Object? number) => '$number';

@@ -253,7 +253,7 @@ final class Publisher {
   }
 
   void _credentialsFailed(List<_TopicQueue> queues, TidingsException error) {
-    final isTemporary = _isTemporary(error);
+    final isTemporary = error.isTemporary;
     for (final queue in queues) {
       final renews =
           error.isAboutCredentials && _transport.credentials.canRenew;
@@ -495,7 +495,7 @@ final class Publisher {
         _end(message).complete(receipt);
         continue;
       }
-      final isTemporary = _isTemporary(error);
+      final isTemporary = error.isTemporary;
       final wasSkipped =
           index > 0 && error.statusCode == HttpStatus.failedDependency;
       final renews =
@@ -672,10 +672,6 @@ final class Publisher {
 
 bool _isAddress(TidingsException error) =>
     error.kind == TidingsErrorKind.address;
-
-bool _isTemporary(TidingsException error) =>
-    error.kind == TidingsErrorKind.unavailable ||
-    error.kind == TidingsErrorKind.limit;
 
 bool _isAboutMessage(TidingsException error) =>
     const {400, 409, 412, 413}.contains(error.statusCode) && !_isAddress(error);

@@ -39,14 +39,16 @@ final class Response {
   /// The HTTP status.
   int get statusCode => _http.statusCode;
 
+  /// Returns the first value of a header.
+  String? header(String name) => _http.headers[name]?.first;
+
   /// The seconds in the header `Retry-After`.
   int? get retryAfter =>
-      int.tryParse(_http.headers[HttpHeaders.retryAfterHeader]?.first ?? '');
+      int.tryParse(header(HttpHeaders.retryAfterHeader) ?? '');
 
   /// Whether the body has this media type.
   bool hasType(String type) =>
-      _http.headers[HttpHeaders.contentTypeHeader]?.first.startsWith(type) ??
-      false;
+      header(HttpHeaders.contentTypeHeader)?.startsWith(type) ?? false;
 
   /// Ends the exchange. A connection whose body is not complete is closed.
   void close() => _scope.cancel(const HttpException('closed'));
@@ -56,12 +58,17 @@ final class Response {
     String type = 'application/json',
   ]) async {
     if (!hasType(type)) throw notANode(node);
+    return decodeObject(utf8.decode(await readBytes()));
+  }
+
+  /// Reads the whole body.
+  Future<Uint8List> readBytes() async {
     final body = BytesBuilder(copy: false);
     while (await _readChunk()) {
       body.add(_chunk);
     }
     close();
-    return decodeObject(utf8.decode(body.takeBytes()));
+    return body.takeBytes();
   }
 
   /// Returns the next event, or null at the end of the stream. An event that

@@ -24,8 +24,9 @@ const _streamTimeout = Duration(seconds: 45);
 /// In bytes per second. A large body extends the timeout.
 const _slowestUpload = 16 * 1024;
 
-/// A node may still count the stream that a subscription has just closed.
-const _retriesAtLimit = 2;
+/// Longer than the 25 s between two signs of life, which can then share one
+/// connection, and one TLS handshake.
+const _idleTimeout = Duration(seconds: 30);
 
 /// The application has reported that its connections may be dead.
 final class NetworkChanged implements Exception {
@@ -33,64 +34,81 @@ final class NetworkChanged implements Exception {
   String toString() => 'the network has changed';
 }
 
+enum _Kind { publish, read, stream, alive }
+
 /// A request that is safe to repeat.
 final class Request {
+  Request._(
+    this._kind,
+    this.path, {
+    this.topics = const [],
+    this.scope,
+    List<int> body = const [],
+    Map<String, Object?>? fields,
+    String accept = 'application/json',
+  }) : _body = body,
+       _fields = fields,
+       _accept = accept;
+
   /// Publishes a JSON array of events.
   Request.publish(List<int> events)
-    : path = '/v1/publish',
-      topics = const [],
-      stream = null,
-      addsFilters = false,
-      _body = null,
-      _event = events,
-      _accept = 'application/json';
+    : this._(_Kind.publish, '/v1/publish', body: events);
 
   /// Reads a page of a history.
   Request.history(String query, String topic)
-    : path = '/v1/history?$query',
-      topics = [topic],
-      stream = null,
-      addsFilters = false,
-      _body = null,
-      _event = null,
-      _accept = 'application/json';
+    : this._(_Kind.read, '/v1/history?$query', topics: [topic]);
+
+  /// Reads a current value.
+  Request.value(String topic)
+    : this._(
+        _Kind.read,
+        '/v1/topics/${Uri.encodeComponent(topic)}',
+        topics: [topic],
+        accept: '*/*',
+      );
 
   /// Opens an event stream.
-  Request.stream(
-    this._body,
-    this.topics,
-    this.stream, {
-    required bool compressed,
-    this.addsFilters = false,
-  }) : path = '/v1/events',
-       _event = null,
-       _accept = 'text/event-stream${compressed ? '; catch-up=gzip' : ''}';
+  Request.stream(Map<String, Object?> fields, Scope scope, {required bool gzip})
+    : this._(
+        _Kind.stream,
+        '/v1/events',
+        scope: scope,
+        fields: fields,
+        accept: 'text/event-stream${gzip ? '; catch-up=gzip' : ''}',
+      );
+
+  /// Says that the client of a stream is still there.
+  Request.alive(String stream, List<String> grants, Scope scope)
+    : this._(
+        _Kind.alive,
+        '/v1/alive',
+        scope: scope,
+        fields: {'stream': stream, if (grants.isNotEmpty) 'grants': grants},
+      );
 
   /// The path and the query.
   final String path;
 
-  /// The topics and filters whose grants the request needs.
+  /// The topics whose grants [Transport.send] fetches.
   final List<String> topics;
 
-  /// A stream is retried for as long as this scope lasts.
-  final Scope? stream;
+  /// Ends the request earlier than the client's scope.
+  final Scope? scope;
 
-  /// Whether the subscription can return to fewer filters. If a limit refuses
-  /// such a request again and again, it fails.
-  final bool addsFilters;
-
-  final Map<String, Object?>? _body;
-  final List<int>? _event;
+  final _Kind _kind;
+  final List<int> _body;
+  final Map<String, Object?>? _fields;
   final String _accept;
 
   /// The HTTP method.
-  String get method => isPublish || stream != null ? 'POST' : 'GET';
+  String get method => _kind == _Kind.read ? 'GET' : 'POST';
 
-  /// Whether the request stores a message.
-  bool get isPublish => _event != null;
+  /// Whether the request stores messages.
+  bool get isPublish => _kind == _Kind.publish;
 
   /// The time without a byte after which the node counts as failed.
-  Duration get silence => stream == null ? _requestTimeout : _streamTimeout;
+  Duration get silence =>
+      _kind == _Kind.stream ? _streamTimeout : _requestTimeout;
 
   /// Returns the headers. They have no room for the many grants of a stream.
   Map<String, String> headers(Proof proof) => {
@@ -98,15 +116,15 @@ final class Request {
     HttpHeaders.contentTypeHeader: 'application/json',
     if (proof.token.text.isNotEmpty)
       HttpHeaders.authorizationHeader: 'Bearer ${proof.token.text}',
-    if (proof.grants.isNotEmpty && stream == null)
+    if (proof.grants.isNotEmpty && _fields == null)
       'Tidings-Grant': proof.grants.join(','),
   };
 
   /// Returns the body.
-  List<int> encode(Proof proof) => _body == null
-      ? _event ?? const []
+  List<int> encode(Proof proof) => _fields == null
+      ? _body
       : encodeJson({
-          ..._body,
+          ..._fields,
           if (proof.grants.isNotEmpty) 'grants': proof.grants,
         });
 }
@@ -145,7 +163,7 @@ final class Transport {
   /// The user's token and grants.
   final Credentials credentials;
 
-  /// How long a request is retried, unless it opens a stream.
+  /// How long a request is retried.
   final Duration retryFor;
 
   final List<String> _nodes;
@@ -183,9 +201,9 @@ final class Transport {
   /// Returns what [read] makes of a successful response, which it must close.
   /// An error of [read] is handled like one of the request.
   Future<T> send<T>(Request request, Future<T> Function(Response) read) async {
-    final scope = request.stream ?? this.scope;
+    final scope = request.scope ?? this.scope;
     final age = Stopwatch()..start();
-    var (failures, hasRenewed, atLimit) = (0, false, 0);
+    var (failures, hasRenewed) = (0, false);
 
     while (true) {
       final (node, network) = (this.node, _network);
@@ -198,13 +216,7 @@ final class Transport {
       } on TidingsException catch (error) {
         failure = error;
       }
-      final left = request.stream == null ? retryFor - age.elapsed : null;
-      if (request.addsFilters &&
-          failure.statusCode == HttpStatus.tooManyRequests &&
-          ++atLimit > _retriesAtLimit) {
-        throw failure.copyWith(kind: TidingsErrorKind.limit);
-      }
-
+      final left = retryFor - age.elapsed;
       switch (failure.kind) {
         case TidingsErrorKind.authentication || TidingsErrorKind.forbidden:
           // A new token or grant may allow more.
@@ -216,7 +228,7 @@ final class Transport {
           continue;
         case TidingsErrorKind.address when !isWrongAddress(failure, node):
         case TidingsErrorKind.limit
-            when left == null || (failure.retryAfter ?? Duration.zero) <= left:
+            when (failure.retryAfter ?? Duration.zero) <= left:
         case TidingsErrorKind.unavailable:
           break;
         default:
@@ -226,11 +238,11 @@ final class Transport {
       hasRenewed = false;
       failures++;
       failOver(node);
-      if (left != null && left <= Duration.zero && failures >= _nodes.length) {
+      if (left <= Duration.zero && failures >= _nodes.length) {
         throw gaveUp(failure);
       }
       var delay = backoff(failures, failure.retryAfter);
-      if (left != null && left < delay) delay = left;
+      if (left < delay) delay = left;
       if (await pause(scope, delay, failure)) failures = 0;
     }
   }
@@ -242,7 +254,7 @@ final class Transport {
     String node,
     Future<T> Function(Response) read,
   ) async {
-    final exchange = Scope([request.stream ?? scope, _network]);
+    final exchange = Scope([request.scope ?? scope, _network]);
     var isSent = false;
     try {
       exchange.check();
@@ -290,6 +302,7 @@ final class Transport {
   ) {
     final client = _http ??= _createHttpClient()
       ..autoUncompress = true
+      ..idleTimeout = _idleTimeout
       ..connectionTimeout ??= _requestTimeout;
     final url = Uri.parse('$node${request.path}');
     final opening = client.openUrl(request.method, url).then((http) {
@@ -315,7 +328,12 @@ final class Transport {
       http.close().then((answer) => Response(node, answer, exchange, silence)),
       timeout: silence + Duration(seconds: body.length ~/ _slowestUpload),
     );
-    if (response.statusCode < HttpStatus.multipleChoices) return response;
+    // A topic without a value still has a version.
+    if (response.statusCode < HttpStatus.multipleChoices ||
+        response.statusCode == HttpStatus.notFound &&
+            response.header('Tidings-Head') != null) {
+      return response;
+    }
     const type = 'application/problem+json';
     final problem = response.hasType(type)
         ? await response.readJson(type)

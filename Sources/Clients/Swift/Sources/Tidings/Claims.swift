@@ -38,6 +38,11 @@ struct Claims: Decodable {
     return left > 0 ? Date(timeIntervalSinceNow: max(left / 2, left - Claims.renewBefore)) : .distantFuture
   }
 
+  /// If the token seems expired when it is new, this clock is wrong.
+  var expiryTime: Date {
+    expiry.map(Date.init(timeIntervalSince1970:)).flatMap { $0 > Date() ? $0 : nil } ?? .distantFuture
+  }
+
   /// A filter with wildcards has no grant, and a topic that the token allows needs none.
   func needsGrant(_ topic: Topic, toPublish: Bool) -> Bool {
     let lists = toPublish ? [permissions?.publish, permissions?.manage] : [permissions?.subscribe]

@@ -4,16 +4,21 @@ import Foundation
 final class Credential: Sendable {
   let text: String
   let claims: Claims
+  private let expiresAt: Date
   private let renewAt: Locked<Date>
 
   init(_ source: String?) {
     text = source?.trimmingCharacters(in: .whitespacesAndNewlines) ?? ""
     claims = Claims(of: text)
+    expiresAt = claims.expiryTime
     renewAt = Locked(claims.renewalTime)
   }
 
   /// Whether a new request may still use this credential.
   var isFresh: Bool { renewAt.withLock { Date() < $0 } }
+
+  /// Whether a node would refuse this credential for its age.
+  var isExpired: Bool { expiresAt <= Date() }
 
   /// Makes the next request ask the application again.
   func discard() { renewAt.withLock { $0 = .distantPast } }
@@ -108,7 +113,7 @@ actor Credentials {
     return (token, (complete.isEmpty ? [] : [Group(topics: complete, grants: Promise(found))]) + groups.values)
   }
 
-  private func token() async throws -> Credential {
+  func token() async throws -> Credential {
     if let tokenCall {
       switch tokenCall.result {
       case nil: return try await tokenCall.value

@@ -14,6 +14,17 @@ public enum Item: Sendable {
     case .gap(let gap): gap.cursor
     }
   }
+
+  func at(cursor: String?) -> Item {
+    switch self {
+    case .message(var message):
+      message.cursor = cursor
+      return .message(message)
+    case .gap(var gap):
+      gap.cursor = cursor
+      return .gap(gap)
+    }
+  }
 }
 
 /// Messages may be missing. The subscription continues with the next available one. A gap can be repeated.
@@ -63,7 +74,12 @@ public struct Message: Sendable {
   public let position: String
   /// Whether this is a current value at the start of the subscription.
   public let isRetained: Bool
-  /// Subscribe with this cursor to continue after this message. Current values have none, because they have no order.
+  /// Whether this message became the current value of its topic.
+  public let setsValue: Bool
+  /// When the message's time to live ends.
+  public let expiresAt: ContinuousClock.Instant?
+  /// Subscribe with this cursor to continue after this message. Of the messages with which a subscription starts, such as
+  /// its current values, only the last has one.
   public internal(set) var cursor: String?
   /// Trace context, CloudEvents attributes, user properties of MQTT. A name has several values if the publisher has
   /// repeated it.
@@ -78,15 +94,33 @@ public struct Message: Sendable {
   /// The payload as UTF-8 text.
   public var text: String { String(decoding: data, as: UTF8.self) }
 
-  /// Decodes the payload as JSON. A failure does not affect the subscription.
+  /// Decodes the payload as JSON. A failure has the kind ``TidingsError/Kind/invalidValue``, and affects neither the
+  /// subscription nor the other values of a state.
   public func decode<Value: Decodable>(_ type: Value.Type = Value.self, using decoder: JSONDecoder = JSONDecoder())
     throws -> Value
   {
-    try decoder.decode(type, from: data)
+    do {
+      return try decoder.decode(type, from: data)
+    } catch {
+      var invalid = TidingsError(.invalidValue, "The message \(position) of \(topic) is not a \(type): \(error)")
+      invalid.topics = [topic]
+      throw invalid
+    }
   }
 }
 
 extension Message {
+  /// The type of the message that removes a topic's current value.
+  static let clearedType = "tidings.cleared"
+
+  /// What the message counts towards the limit of a state.
+  var cost: Int { data.count + topic.utf8.count + 512 }
+
+  /// Converts a remaining time to live, such as `29950ms`.
+  static func deadline(after timeToLive: String?) -> ContinuousClock.Instant? {
+    timeToLive.flatMap { UInt32($0.dropLast("ms".count)) }.map { .now + .milliseconds($0) }
+  }
+
   private struct Values: Decodable {
     let all: [String]
 
@@ -100,7 +134,8 @@ extension Message {
     let type: String?
     let contentType: String?
     let sender: String?
-    let retained: Bool?
+    let retained, retain: Bool?
+    let ttl: String?
     let bytes: Data?
     let properties: [String: Values]?
     let responseTopic: String?
@@ -109,7 +144,8 @@ extension Message {
     let attempt: Int?
 
     enum CodingKeys: String, CodingKey {
-      case topic, position, time, type, sender, retained, properties, responseTopic, correlationData, attempt
+      case topic, position, time, type, sender, retained, retain, ttl, properties, responseTopic, correlationData,
+        attempt
       case correlationBytes = "correlationData_base64"
       case contentType = "datacontenttype"
       case bytes = "data_base64"
@@ -133,7 +169,8 @@ extension Message {
     self.init(
       topic: envelope.topic, data: envelope.bytes ?? value, type: envelope.type, contentType: envelope.contentType,
       sender: envelope.sender, time: try Date.ISO8601FormatStyle(includingFractionalSeconds: true).parse(envelope.time),
-      position: envelope.position ?? "", isRetained: envelope.retained ?? false, cursor: cursor,
+      position: envelope.position ?? "", isRetained: envelope.retained ?? false, setsValue: envelope.retain ?? false,
+      expiresAt: Message.deadline(after: envelope.ttl), cursor: cursor,
       properties: envelope.properties?.mapValues(\.all) ?? [:],
       responseTopic: envelope.responseTopic,
       correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) },

@@ -16,7 +16,7 @@ public final class PublishHandle: Sendable {
 
   deinit {
     guard case .failure(let error) = result.result, !isCancelled, !isObserved.withLock({ $0 }) else { return }
-    FileHandle.standardError.write(Data("Tidings: A publish to '\(topic.text)' failed: \(error)\n".utf8))
+    log("A publish to '\(topic.text)' failed: \(error)")
   }
 
   /// Waits until the message is on disk. Cancelling the task that waits does not cancel the publish.

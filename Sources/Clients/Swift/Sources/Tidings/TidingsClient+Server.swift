@@ -24,6 +24,19 @@ extension TidingsClient {
     }
   }
 
+  /// Returns who is present in a topic now, without subscribing.
+  public func members(_ topic: String) async throws -> MemberList {
+    let query = "topic=\(Transport.percentEncoded(topic))"
+    let request = Transport.Request(path: "v1/presence", body: nil, topics: [topic], query: query)
+    return try await transport.send(request) { reply in
+      guard case .response(_, let body) = reply.first,
+        let answer = try? JSONSerialization.jsonObject(with: body) as? [String: Any],
+        let count = answer["count"] as? Int
+      else { throw TidingsError.notANode(reply.node) }
+      return MemberList(count: count, members: Member.list(answer["members"]))
+    }
+  }
+
   /// Revokes the grants that a user has for a topic, on all nodes; with `rooms/7/#` also those below.
   ///
   /// The client needs the permission `server`, and `manage` for the topic. Make your application refuse new grants
@@ -60,6 +73,14 @@ extension TidingsClient {
       return Disconnected(connections: answer.disconnected, missing: answer.missing ?? [])
     }
   }
+}
+
+/// The result of ``TidingsClient/members(_:)``.
+public struct MemberList: Sendable {
+  /// The number of all members.
+  public let count: Int
+  /// The first 1,000 members.
+  public let members: [Member]
 }
 
 /// The result of ``TidingsClient/disconnect(user:)``.

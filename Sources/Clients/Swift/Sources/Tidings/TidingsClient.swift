@@ -7,6 +7,7 @@ public struct TidingsClient: Sendable {
 
   let transport: Transport
   let publisher: Publisher
+  let presenceHub: PresenceHub
 
   /// Creates a client for the node at this address.
   ///
@@ -51,6 +52,7 @@ public struct TidingsClient: Sendable {
     transport = Transport(
       nodes: nodes, credentials: Credentials(token: token, grants: grants), retryFor: retryFor, onRetry: onRetry)
     publisher = Publisher(transport: transport)
+    presenceHub = PresenceHub(transport: transport)
   }
 
   /// Starts a subscription, and returns when it has started.
@@ -66,10 +68,11 @@ public struct TidingsClient: Sendable {
     try await subscribe([filter], from: start, consumer: consumer, newest: newest)
   }
 
-  /// Starts one subscription for several filters.
+  /// Starts one subscription for several filters. The list can be empty; see ``TidingsSubscription/add(_:from:)``.
   ///
   /// If the user may not read one of them, or no longer, the subscription throws ``TidingsError/Kind/forbidden``. With
-  /// `onRefused` it continues with the others, and tells this function. The refusal of its last filter is still thrown.
+  /// `onRefused` it continues with the others, and tells this function. The refusal of its last filter is still thrown,
+  /// unless you have added or removed filters.
   ///
   /// If you resume from a stored cursor with more filters than before, name the new ones in `added` too. Otherwise they
   /// may replay all their stored messages.
@@ -119,7 +122,7 @@ public struct TidingsClient: Sendable {
     transport.pathWatch.reportChange()
   }
 
-  /// Ends all calls and subscriptions, for example when the user signs out. Later calls fail.
+  /// Ends all calls, subscriptions and states, for example when the user signs out. Later calls fail.
   ///
   /// It does not wait for the publish queue: a message that was on its way fails with the outcome
   /// ``TidingsError/Outcome/unknown``, and the others with ``TidingsError/Kind/notSent``.
@@ -134,7 +137,7 @@ public struct TidingsClient: Sendable {
   /// To scroll back, pass the ``Message/position`` of the oldest message that you have. A result with fewer than
   /// `limit` messages has reached the beginning of what is stored.
   ///
-  /// With the cursor at which a subscription has started or changed its filters as `upTo`, the result ends exactly where
+  /// With the cursor at which a subscription has started or added a filter as `upTo`, the result ends exactly where
   /// that subscription begins.
   ///
   /// - Throws: ``TidingsError/Kind/positionGone`` if the message at `before` and all older ones are gone.

@@ -20,13 +20,17 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     case positionGone
     /// The topic accepts no more messages.
     case topicClosed
-    /// The topic has changed since `ifMatch`, or the consumer exists with other topics.
+    /// Somebody has published to the topic since the version in `ifMatch`, or the consumer exists with other topics.
     case conflict
     /// The client did not send the message: the client is closed, or an earlier message of the topic failed and may
     /// still be stored.
     case notSent
     /// The publish queue already holds 32 MiB of messages.
     case queueFull
+    /// The current values of a filter are more than the client may hold.
+    case tooLarge
+    /// A message's payload is not the JSON that your application expects.
+    case invalidValue
     /// Your application has closed the client or the subscription.
     case closed
   }
@@ -57,6 +61,8 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   public internal(set) var retryAfter: Duration?
   /// How long any other response asks the client to wait.
   var advisedDelay: Duration?
+  /// If a node has refused all filters of a request: the reason for each.
+  var refusals: [TidingsError] = []
 
   /// The same text as ``description``.
   public var errorDescription: String? { description }
@@ -96,6 +102,12 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     self.status = status
     topics = problem?.topics ?? []
     retryAfter = problem?.retryAfter.map { .seconds($0) }
+    refusals = problem?.refused?.map { TidingsError($0, node: node) } ?? []
+  }
+
+  init(_ refused: Problem.Refused, node: URL) {
+    let problem = Problem(status: refused.status, detail: refused.detail, topics: [refused.topic])
+    self.init(status: refused.status, problem: problem, node: node)
   }
 
   /// The same error, for a request that does not wait for its limit.
@@ -105,14 +117,11 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     return error
   }
 
-  /// The refusal of one of its `topics`. The text of the node's refusal is only about the first of several.
-  func refusal(of filter: String) -> TidingsError {
-    if topics.count == 1 { return self }
-    var error = TidingsError(
-      .forbidden, "You may not subscribe to '\(filter)'. Check the topic, the token and the node's access rules.")
-    error.status = 403
-    error.topics = [filter]
-    return error
+  static func tooLarge(limit: Int) -> TidingsError {
+    TidingsError(
+      .tooLarge,
+      "The values of the filter need more than \(limit) bytes. Use a narrower filter, or a state with a higher maxBytes."
+    )
   }
 
   static func notANode(_ node: URL, outcome: Outcome = .refused) -> TidingsError {
@@ -122,9 +131,16 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
 
 /// The error document of a node.
 struct Problem: Decodable {
+  /// Why a node does not serve one filter.
+  struct Refused: Decodable {
+    let topic, detail: String
+    let status: Int
+  }
+
   let status: Int
   let detail: String
-  let outcome: String?
-  let topics: [String]?
-  let retryAfter: UInt32?
+  var outcome: String?
+  var topics: [String]?
+  var refused: [Refused]?
+  var retryAfter: UInt32?
 }

@@ -12,8 +12,6 @@ final class Transport: Sendable {
   static let longestBackoff = Duration.seconds(10)
   /// A node forgets an idempotency key after ten minutes.
   static let longestRetry = Duration.seconds(540)
-  /// A node may still count the stream that a subscription has just closed.
-  static let retriesAtLimit = 2
   /// The seconds of silence after which a node counts as failed. A stream has a heartbeat every 25 s.
   static let requestTimeout: TimeInterval = 10
   static let streamTimeout: TimeInterval = 45
@@ -33,12 +31,10 @@ final class Transport: Sendable {
     var isStream = false
     var retriesForever = false
     var isDeletion = false
-    /// Whether it tries once more with a new token and new grants after a refusal.
-    var renews = true
+    /// Follows the path, as one segment.
+    var topicInPath: String?
     /// The previous stream has just caught up. If this one were compressed too, a busy topic might never become live.
     var hasCaughtUp = false
-    /// The request asks for more than its user had before. If a limit refuses that again and again, it fails.
-    var addsFilters = false
 
     var isPublish: Bool { path == "v1/publish" }
   }
@@ -100,7 +96,6 @@ final class Transport: Sendable {
 
   /// Returns what `read` makes of the reply. Its errors are handled like those of the request.
   func send<Value: Sendable>(_ request: Request, read: @Sendable (Reply) async throws -> Value) async throws -> Value {
-    var request = request
     let deadline = ContinuousClock.now + retryFor
     var failures = 0
     var outcome = TidingsError.Outcome.refused
@@ -126,7 +121,7 @@ final class Transport: Sendable {
       if failure.outcome == .unknown { outcome = .unknown }
       failure.outcome = outcome
 
-      if failure.isAboutCredentials, let proof, credentials.canRenew, request.renews, !hasRenewed {
+      if failure.isAboutCredentials, let proof, credentials.canRenew, !hasRenewed {
         // A new token or grant may allow more.
         proof.discard()
         hasRenewed = true
@@ -134,10 +129,8 @@ final class Transport: Sendable {
       }
       guard failure.kind == .unavailable else { throw failure }
       if let wait = failure.retryAfter, !request.retriesForever, .now + wait > deadline { throw failure.asLimit }
-      if request.addsFilters, failure.status == 429, failures >= Transport.retriesAtLimit { throw failure.asLimit }
 
       hasRenewed = false
-      request.hasCaughtUp = false
       failures += 1
       var delay = backoff(failures: failures, retryAfter: failure.askedDelay)
       if !request.retriesForever {
@@ -194,7 +187,7 @@ final class Transport: Sendable {
 
   /// Reports a failure that is not that of a request, and waits until the next attempt is due.
   func backOff(after failure: TidingsError, failures: Int) async throws {
-    let delay = backoff(failures: failures, retryAfter: nil)
+    let delay = backoff(failures: failures, retryAfter: failure.askedDelay)
     onRetry(failure, delay)
     try await pathWatch.pause(for: delay)
   }
@@ -210,7 +203,9 @@ final class Transport: Sendable {
   private func exchange(_ request: Request, at node: URL, _ proof: Proof) async throws -> Reply {
     let (token, grants) = (proof.token.text, proof.grants.map(\.text).filter { !$0.isEmpty })
     let path = node.appendingPathComponent(request.path)
-    var http = URLRequest(url: request.query.flatMap { URL(string: "\(path.absoluteString)?\($0)") } ?? path)
+    let rest =
+      (request.topicInPath.map { "/\(Transport.percentEncoded($0))" } ?? "") + (request.query.map { "?\($0)" } ?? "")
+    var http = URLRequest(url: URL(string: path.absoluteString + rest) ?? path)
     http.httpMethod = request.isDeletion ? "DELETE" : request.body == nil ? "GET" : "POST"
     http.httpBody = request.body
     http.timeoutInterval = request.isStream ? Transport.streamTimeout : Transport.requestTimeout
@@ -241,8 +236,14 @@ final class Transport: Sendable {
       request.isStream ? try await Exchange.stream(http, watch: pathWatch) : Exchange(http, watch: pathWatch)
     guard let first = try await exchange.next() else { throw URLError(.networkConnectionLost) }
     if case .response(let response, let body) = first, response.statusCode >= 300 {
-      // All paths that this library uses exist on every node. Only a consumer, a job, or what is to be deleted can be gone.
-      let canBeGone = request.isDeletion || ["v1/consumers/", "v1/groups/"].contains(where: request.path.hasPrefix)
+      // A topic without a value still has a version.
+      if response.statusCode == 404, response.value(forHTTPHeaderField: "Tidings-Head") != nil {
+        return Reply(node: node, first: first, exchange: exchange)
+      }
+      // All paths that this library uses exist on every node. Only a stream, a consumer, a job, or what is to be
+      // deleted can be gone.
+      let canBeGone =
+        request.isDeletion || ["v1/alive", "v1/consumers/", "v1/groups/"].contains(where: request.path.hasPrefix)
       if response.statusCode == 404, !canBeGone { throw TidingsError.notANode(node) }
       var error = TidingsError(
         status: response.statusCode, problem: try? JSONDecoder().decode(Problem.self, from: body), node: node)

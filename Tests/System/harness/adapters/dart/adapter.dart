@@ -13,7 +13,15 @@ typedef Command = Map<String, dynamic>;
 final clients = <String, TidingsClient>{};
 final subscriptions = <String, TidingsSubscription>{};
 final readers = <String, StreamIterator<TidingsEvent>>{};
+final states = <String, ({TidingsState state, bool expectsJson})>{};
+
+/// Built from the updates of each state, or the error that has ended it.
+final copies = <String, Object>{};
 final rooms = <String, String>{};
+
+/// The subscription that has a client's rooms with the same presence options.
+final presences = <String, TidingsSubscription>{};
+final connectionStates = <String, List<TidingsConnectionState>>{};
 final reported = <String, List<String>>{};
 final outcomes = <String, List<Future<Object?>>>{};
 final http = HttpClient();
@@ -39,7 +47,9 @@ Future<Map<String, Object?>> outcome(Future<Object?> call) async {
 Map<String, Object?> describeError(TidingsException error) {
   final kind = error.kind.name;
   return {
-    'kind': '${kind[0].toUpperCase()}${kind.substring(1)}Error',
+    'kind': kind == 'cancelled'
+        ? 'Cancelled'
+        : '${kind[0].toUpperCase()}${kind.substring(1)}Error',
     'message': '$error',
     'outcome': error.maybeStored ? 'unknown' : 'refused',
     'key': error.key,
@@ -55,7 +65,8 @@ Future<Object?> run(Command command) async {
       return [
         ...['catch-up', 'addresses', 'own-ca', 'retry-reports', 'newest'],
         ...['message-cursors', 'grants', 'partial-refusal', 'presence'],
-        ...['changing-filters', 'connection-check', 'queue'],
+        ...['connection-check', 'queue', 'rooms', 'values'],
+        ...['state', 'connection-state'],
       ];
     case 'reset':
       for (final client in clients.values) {
@@ -90,7 +101,60 @@ Future<Object?> run(Command command) async {
             : null,
       );
       readers[name] = StreamIterator(started);
+      final seen = connectionStates[name] = [started.connectionState];
+      started.connectionStates.listen(seen.add);
       await started.ready;
+    case 'connectionStates':
+      return [
+        for (final each in connectionStates[name]!)
+          each.name.replaceFirst('Up', '-up'),
+      ];
+    case 'get':
+      final CurrentValue(:message, :version) = await client.get(
+        command['topic'],
+      );
+      return {
+        'version': version,
+        'value': message == null ? null : describe(message),
+      };
+    case 'set':
+      return describeReceipt(
+        await client.set(
+          command['topic'],
+          payload(command),
+          ifMatch: command['ifMatch'],
+          type: command['type'],
+          key: command['key'],
+          timeToLive: command['ttl'] == null ? null : seconds(command['ttl']),
+        ),
+      );
+    case 'clear':
+      return describeReceipt(
+        await client.clear(command['topic'], ifMatch: command['ifMatch']),
+      );
+    case 'state':
+      final state = command['maxBytes'] == null
+          ? client.state(command['filter'])
+          : client.state(command['filter'], maxBytes: command['maxBytes']);
+      states[name] = (
+        state: state,
+        expectsJson: command['expectsJson'] == true,
+      );
+      final copy = copies[name] = <String, TidingsMessage>{};
+      state.listen((update) {
+        copy.addAll(update.changed);
+        update.removed.forEach(copy.remove);
+      }, onError: (Object error) => copies[name] = error);
+      await state.ready;
+    case 'values':
+      final (:state, :expectsJson) = states[name]!;
+      final copy = copies[name]!;
+      if (copy is! Map<String, TidingsMessage>) throw copy;
+      return {
+        'complete': state.isComplete,
+        'values': describeValues(state.values, expectsJson),
+        'copy': describeValues(copy, expectsJson),
+      };
     case 'take':
       final (reader, items) = (readers[name]!, <Object>[]);
       while (items.length < command['count'] && await reader.moveNext()) {
@@ -99,10 +163,17 @@ Future<Object?> run(Command command) async {
       return items;
     case 'cursor':
       return subscription.cursor;
-    case 'setFilters':
-      return subscription.setFilters(strings(command['filters']));
+    case 'add':
+      return subscription.add(command['filter'], from: start(command));
+    case 'remove':
+      subscription.remove(command['filter']);
     case 'unsubscribe':
-      subscription.close();
+      if (rooms[name] case final room?) {
+        subscription.remove(room);
+      } else {
+        subscriptions[name]?.close();
+        states[name]?.state.close();
+      }
     case 'history':
       final messages = await client.history(
         command['topic'],
@@ -121,9 +192,14 @@ Future<Object?> run(Command command) async {
         data: command['data'],
       );
       final room = rooms[name] = command['topic'];
-      await (subscriptions[name] = client.subscribe([
-        room,
-      ], presence: options)).ready;
+      final key = jsonEncode([
+        for (final each in ['client', 'enter', 'member', 'data']) command[each],
+      ]);
+      subscriptions[name] = presences[key] ??= client.subscribe(
+        [],
+        presence: options,
+      )..listen(null);
+      await subscription.add(room);
     case 'members':
       final members = subscription.presenceOf(rooms[name]!)?.members ?? [];
       return [
@@ -159,10 +235,7 @@ TidingsClient connect(Command command, List<String> retries) {
 Future<Object?> publish(TidingsClient client, Command command) async {
   final receipt = await client.publish(
     command['topic'],
-    command['text'] ??
-        command['json'] ??
-        fromHex(command['hex']) ??
-        'x' * command['size'],
+    payload(command),
     stored: command['stored'] != false,
     ifMatch: command['ifMatch'],
     timeToLive: command['ttl'] == null ? null : seconds(command['ttl']),
@@ -180,6 +253,26 @@ Future<Object?> publish(TidingsClient client, Command command) async {
   );
   return describeReceipt(receipt);
 }
+
+Object payload(Command command) =>
+    command['text'] ??
+    command['json'] ??
+    fromHex(command['hex']) ??
+    'x' * command['size'];
+
+Map<String, Object?> describeValues(
+  Map<String, TidingsMessage> values,
+  bool asJson,
+) => values.map((topic, value) {
+  try {
+    return MapEntry(
+      topic,
+      asJson ? value.decode(Map<String, int>.from) : value.text,
+    );
+  } on TidingsException catch (error) {
+    return MapEntry(topic, describeError(error)['kind']);
+  }
+});
 
 Map<String, Object?> describeReceipt(PublishReceipt receipt) => {
   'duplicate': receipt.isDuplicate,

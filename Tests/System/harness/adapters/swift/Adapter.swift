@@ -14,8 +14,8 @@ enum Adapter {
     let messages: [Command]?
     let ifMatch: String?
     let ttl, interval: Double?
-    let size, index: Int?
-    let stored: Bool?
+    let size, index, maxBytes: Int?
+    let stored, expectsJson: Bool?
     let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic,
       correlation, user, position, loadUrl, upTo, member, secret, group, filter, url: String?
     let properties: [String: [String]]?
@@ -56,6 +56,10 @@ enum Adapter {
   static var workers: [String: Task<Void, any Error>] = [:]
   static var tasks: [Task<Void, Never>] = []
   static var handles: [String: [PublishHandle]] = [:]
+  static var states: [String: (state: TidingsState, expectsJson: Bool)] = [:]
+  /// Built from the updates of each state.
+  static var copies: [String: Result<[String: Message], TidingsError>] = [:]
+  static var connectionStates: [String: [String]] = [:]
   static var notes: [String: Notes] = [:]
   static var newestItems: [String: Item] = [:]
 
@@ -77,7 +81,7 @@ enum Adapter {
     do {
       reply["value"] = try await run(command)
     } catch is CancellationError {
-      return
+      reply["error"] = ["kind": "Cancelled", "message": ""]
     } catch let error as TidingsError {
       reply["error"] = describe(error)
     }
@@ -90,13 +94,14 @@ enum Adapter {
     case "features":
       return [
         "addresses", "retry-reports", "message-cursors", "newest", "grants", "partial-refusal", "connection-check",
-        "consumers", "load", "moderation", "catch-up", "changing-filters", "presence", "signing", "workers",
-        "queue", "cancel",
+        "consumers", "load", "moderation", "catch-up", "presence", "signing", "workers",
+        "queue", "cancel", "rooms", "values", "state", "connection-state", "members",
       ]
     case "reset":
       for task in tasks { task.cancel() }
       for worker in workers.values { worker.cancel() }
       for client in clients.values { client.close() }
+      (states, copies, handles) = ([:], [:], [:])
       (tasks, clients, subscriptions, rooms, workers) = ([], [:], [:], [:], [:])
     case "connect":
       var token: (@Sendable () async throws -> String?)?
@@ -152,6 +157,36 @@ enum Adapter {
       subscriptions[name] = try await clients[command.client!]!.subscribe(
         command.filters!, from: start, added: command.added ?? [], consumer: command.consumer,
         newest: command.newest == true, onRefused: onRefused)
+      connectionStates[name] = []
+      Task { [changes = subscriptions[name]!.connectionStates] in
+        for await state in changes { connectionStates[name]!.append(state == .catchingUp ? "catching-up" : "\(state)") }
+      }
+    case "connectionStates": return connectionStates[name]!
+    case "add":
+      let start = command.last.map(Start.last) ?? (command.retained == true ? .retained : .latest)
+      return try await subscriptions[name]!.add(command.filter!, from: start)
+    case "remove": await subscriptions[name]!.remove(command.filter!)
+    case "get":
+      let value = try await clients[command.client!]!.get(command.topic!)
+      return ["version": value.version, "value": try value.message.map { try describe(.message($0)) }] as [String: Any?]
+    case "set": return describe(try await set(command, clients[command.client!]!))
+    case "clear": return describe(try await clients[command.client!]!.clear(command.topic!, ifMatch: command.ifMatch))
+    case "state":
+      let state = try await clients[command.client!]!.state(
+        command.filter!, maxBytes: command.maxBytes ?? TidingsState.defaultMaxBytes)
+      states[name] = (state, command.expectsJson == true)
+      copies[name] = .success([:])
+      Task { try! await copy(state, to: name) }
+    case "values":
+      let (state, expectsJson) = states[name]!
+      let (isComplete, copy) = (state.isComplete, try copies[name]!.get())
+      return [
+        "complete": isComplete, "values": state.values.mapValues { describe(value: $0, asJson: expectsJson) },
+        "copy": copy.mapValues { describe(value: $0, asJson: expectsJson) },
+      ] as [String: Any]
+    case "queryMembers":
+      let list = try await clients[command.client!]!.members(command.topic!)
+      return ["count": list.count, "members": try list.members.map(describe)] as [String: Any]
     case "take":
       var items: [[String: Any?]] = []
       for try await item in subscriptions[name]!.prefix(command.count!) {
@@ -180,19 +215,16 @@ enum Adapter {
     case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
     case "cursor": return await subscriptions[name]!.cursor
     case "unsubscribe":
+      states[name]?.state.close()
       subscriptions[name] = nil
       rooms[name] = nil
-    case "setFilters": return try await subscriptions[name]!.setFilters(command.filters!)
     case "presence":
       let client = clients[command.client!]!
       rooms[name] =
         command.enter == true
         ? try await client.enter(command.topic!, as: command.member, data: command.data)
         : try await client.watch(command.topic!)
-    case "members":
-      return try await rooms[name]!.members.map { member -> [String: Any?] in
-        ["id": member.id, "data": try member.decode([String: String].self)]
-      }
+    case "members": return try rooms[name]!.members.map(describe)
     case "signToken":
       return try TokenSigner(secret: command.secret!).token(
         for: command.user!, subscribe: command.subscribe ?? [], publish: command.publish?.filters ?? [],
@@ -270,6 +302,38 @@ enum Adapter {
     if let text = text(command) { return client.enqueue(topic, text: text, options: options) }
     guard let hex = command.hex else { return client.enqueue(topic, json: command.json, options: options) }
     return client.enqueue(topic, data: bytes(hex), options: options)
+  }
+
+  static func set(_ command: Command, _ client: TidingsClient) async throws -> PublishReceipt {
+    let (topic, options) = (command.topic!, options(command))
+    if let text = text(command) { return try await client.set(topic, text: text, options: options) }
+    guard let hex = command.hex else { return try await client.set(topic, json: command.json, options: options) }
+    return try await client.set(topic, data: bytes(hex), options: options)
+  }
+
+  static func copy(_ state: TidingsState, to name: String) async throws {
+    var values: [String: Message] = [:]
+    do {
+      for try await update in state {
+        values.merge(update.changed) { $1 }
+        for topic in update.removed { values[topic] = nil }
+        copies[name] = .success(values)
+      }
+    } catch let error as TidingsError {
+      copies[name] = .failure(error)
+    }
+  }
+
+  static func describe(value: Message, asJson: Bool) -> Any {
+    do {
+      return asJson ? try value.decode([String: Int].self) : value.text
+    } catch {
+      return describe(error as! TidingsError)["kind"]!!
+    }
+  }
+
+  static func describe(_ member: Member) throws -> [String: Any?] {
+    ["id": member.id, "data": try member.decode([String: String].self)]
   }
 
   static func describe(_ receipt: PublishReceipt) -> [String: Any] {
