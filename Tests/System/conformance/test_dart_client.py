@@ -21,6 +21,7 @@ import 'dart:io';
 import 'package:tidings/tidings.dart';
 
 import 'lib/chat.dart';
+import 'lib/counter.dart';
 import 'lib/rooms.dart';
 
 Future<void> main(List<String> arguments) async {
@@ -39,6 +40,7 @@ Future<void> main(List<String> arguments) async {
   final rooms = client.subscribe(invalid.keys, onRefused: (room, _) => refused.add(room));
   await rooms.ready;
   print('${refused.length} invalid grants leave ${rooms.filters}');
+  print((await [increment(client, 'rooms/7'), increment(client, 'rooms/7')].wait)..sort());
   client.close();
 }
 """
@@ -72,7 +74,7 @@ def test_package(project):
 
 def test_app_of_the_guide(project):
     """The chat signs in and continues at its stored cursor. The user joins a room with a grant, and is online there.
-    A subscription also finds its refused rooms if the node does not list them, because so many grants are invalid"""
+    A subscription finds all refused rooms, although a node checks only 16 invalid grants at once. No increment is lost"""
     secret = secrets.token_hex(32).encode()
     (project / "secret").write_bytes(secret)
     token = create_token(secret, "ann", 600, tidings={"publish": ["rooms/7"], "subscribe": ["rooms/7"]})
@@ -87,8 +89,9 @@ def test_app_of_the_guide(project):
             "[line 1]",
             "[line 1, line 2]",
             "Not a member of rooms/2",
-            "Earlier: line 1",
-            "Earlier: line 2",
+            "rooms/7: line 1",
+            "rooms/7: line 2",
             "Online: ann",
             "19 invalid grants leave {rooms/7}",
+            "[1, 2]",
         ]

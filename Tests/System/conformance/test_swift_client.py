@@ -1,11 +1,15 @@
 """What only the Swift library has. test_clients.py has the cases that all libraries share."""
 
+import threading
+
 import pytest
 
 from harness import adapters, javascript
 from harness.adapters.swift import build_product
-from harness.clients import PATIENCE, Balancer, Failure, Library, running
-from harness.node import Node, until
+from harness.clients import PATIENCE, Balancer, Failure, Library, running, website
+from harness.node import Node, free_port, until
+
+OUTPUT = "orders/42 2\nlots/7 15\n"
 
 
 def test_cancellation():
@@ -15,7 +19,7 @@ def test_cancellation():
         client = swift.connect(balancer.url)
         subscription, *others = [client.subscribe("news", since=None) for _ in range(10)]
         for number in range(15):
-            for _ in range(3):  # The first one ends the stream, and the others the attempts to open a new one.
+            for _ in range(3):
                 assert subscription.call("cancelTake", count=number * 200)
             client.publish("news", str(number))
             assert subscription.texts(1) == [str(number)]
@@ -24,26 +28,47 @@ def test_cancellation():
         until(lambda: not balancer.reading, PATIENCE, "the streams to end")
 
 
-def test_changing_filters():
-    """A refused change keeps the earlier filters, and a change before the first item loses no retained message"""
+def test_remove():
+    """`remove` drops the room's messages that wait, and an `add` that finds no node fails in time"""
     with Node(shards=8) as node, Library("swift", adapters.build("swift")["swift"]) as swift:
         client = swift.connect(node.url)
-        rooms = [f"rooms/{number}" for number in range(8)]
-        for room in rooms:
-            client.publish(room, f"{room} old", retain=True)
-        subscription = client.subscribe("rooms/0", retained=True)
-        subscription.call("setFilters", filters=rooms)
-        waiting = swift.send("take", name=subscription.name, count=3)
-        with pytest.raises(Failure, match="InvalidRequestError"):
-            subscription.call("setFilters", filters=["rooms/#/bad"])
-        for text in ("first", "second"):
-            client.publish("rooms/7", text)
-        assert [item["text"] for item in waiting.result(PATIENCE)] == ["rooms/0 old", "first", "second"]
+        for room in ("left", "kept"):
+            client.publish(room, room, retain=True)
+        subscription = client.subscribe("left", retained=True)
+        subscription.call("add", filter="kept", retained=True)
+        subscription.call("remove", filter="left")
+        assert subscription.texts(1) == ["kept"]
+
+        offline = swift.connect(f"http://127.0.0.1:{free_port()}", retry_for=0).subscribe(since=None)
+        with pytest.raises(Failure, match="UnavailableError"):
+            offline.call("add", filter="kept")
+
+
+def test_waiting_for_room():
+    """`publish` waits while the queue is full, where `enqueue` fails"""
+
+    def answer(request):
+        if '"first"' in request:
+            is_sent.set()
+            may_answer.wait(PATIENCE)
+        return 200, {}, '{"results":[{"position":"0.1","cursor":"v1"}]}'
+
+    is_sent, may_answer = threading.Event(), threading.Event()
+    with website(answer) as node, Library("swift", adapters.build("swift")["swift"]) as swift:
+        client = swift.connect(node.url)
+        client.enqueue([{"topic": "a", "text": "first"}])
+        assert is_sent.wait(PATIENCE)
+        filling = client.enqueue([{"topic": "a", "size": 32_000_000}])
+        waiting = swift.send("publish", client=client.name, topic="b", size=2_000_000)
+        assert client.enqueue([{"topic": "b", "size": 2_000_000}]).summary() == ["QueueFullError refused"]
+        filling.cancel(0)
+        assert waiting.result(PATIENCE)["position"] == "0.1"
+        may_answer.set()
 
 
 def test_manual():
     """The program of the manual works"""
     with Node() as node, adapters.build_folder("swift") as folder:
-        assert javascript.run("timeout", str(PATIENCE), build_product(folder, "Shop", node.port)) == "orders/42 2\n"
+        assert javascript.run("timeout", str(PATIENCE), build_product(folder, "Shop", node.port)) == OUTPUT
         (event,) = node.json("/v1/history?topic=orders/42")["events"]
         assert (event["type"], event["data"]) == ("created", {"cups": 2})

@@ -251,7 +251,9 @@ final class Rooms {
     _updatePlace();
     onChange();
     if (_isFetchScheduled ||
-        !all.any((room) => !room._hasAnswer && room._asking == _Asking.no)) {return;}
+        !all.any((room) => !room._hasAnswer && room._asking == _Asking.no)) {
+      return;
+    }
     // Rooms that the application adds in one go share a call for their grants.
     _isFetchScheduled = true;
     scheduleMicrotask(() {
@@ -387,7 +389,7 @@ final class Rooms {
           room.._asking = _Asking.fetching,
     ];
     if (due.isEmpty) return;
-unawaited(_fetch({for (final room in due) room.filter: room}));
+    unawaited(_fetch({for (final room in due) room.filter: room}));
   }
 
   Future<void> _fetch(Map<String, Room> due) async {

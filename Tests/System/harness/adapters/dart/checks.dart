@@ -37,6 +37,8 @@ final checks = <String, Future<void> Function()>{
       for (final each in clients.skip(1)) ...[
         fails(each.publish(topic, ''), TidingsErrorKind.notSent),
         fails(each.history(topic), TidingsErrorKind.closed),
+        fails(each.state(topic).ready, TidingsErrorKind.closed),
+        fails(each.subscribe([]).add(topic), TidingsErrorKind.closed),
         fails(each.subscribe([topic]).ready, TidingsErrorKind.closed),
       ],
     ];
@@ -134,8 +136,8 @@ final checks = <String, Future<void> Function()>{
         cups = (reader.current as TidingsMessage).decode(
           (json) => json['cups'] as int,
         );
-      } on FormatException {
-        cups = null;
+      } on TidingsException catch (error) {
+        expect(error.kind.name, 'invalidValue');
       }
       expect((reader.current as TidingsMessage).text.isNotEmpty, true);
       expect(cups, payload == '{"cups":2}' ? 2 : null);
@@ -149,33 +151,20 @@ final checks = <String, Future<void> Function()>{
       TidingsErrorKind.invalidRequest,
     );
   },
-  'changes can overlap and a refused one keeps the filters': () async {
-    final subscription = client.subscribe(['$topic/first']);
-    await [
-      subscription.ready,
-      subscription.setFilters(['$topic/a']),
-      subscription.setFilters([...subscription.filters, '$topic/b']),
-    ].wait;
-    await client.publish('$topic/b', 'kept');
-    await fails(
-      subscription.setFilters(['a/#/b']),
-      TidingsErrorKind.invalidRequest,
-    );
-    expect([...subscription.filters], ['$topic/a', '$topic/b']);
-    expect((await subscription.first as TidingsMessage).text, 'kept');
-    await fails(subscription.setFilters([topic]), TidingsErrorKind.closed);
-  },
-  'a refused change before the start keeps the filters': () async {
+  'a refused add before the start leaves the other filters alone': () async {
     final subscription = client.subscribe([topic], from: StartAt.earliest);
+    await fails(subscription.add('a/#/b'), TidingsErrorKind.invalidRequest);
     await fails(
-      subscription.setFilters(['a/#/b']),
+      subscription.add('a', from: StartAt.earliest),
       TidingsErrorKind.invalidRequest,
     );
     await subscription.ready;
+    expect([...subscription.filters], [topic]);
     await client.publish(topic, 'kept');
     expect((await subscription.first as TidingsMessage).text, 'kept');
+    await fails(subscription.add('a'), TidingsErrorKind.invalidRequest);
   },
-  'a change that a limit refuses keeps the filters': () async {
+  'an add that a limit refuses leaves the other filters alone': () async {
     final node = await HttpServer.bind('127.0.0.1', 0);
     node.listen((request) async {
       final {'topics': topics, 'cursor': cursor} =
@@ -199,22 +188,108 @@ final checks = <String, Future<void> Function()>{
       'a',
     ], from: const StartAt.cursor('stored'));
     await subscription.ready;
-    await fails(subscription.setFilters(['a', 'b']), TidingsErrorKind.limit);
-    expect((await subscription.first as TidingsMessage).text, 'after stored');
+    await fails(subscription.add('b'), TidingsErrorKind.limit);
+    final messages = subscription.cast<TidingsMessage>().take(2);
+    expect(await messages.map((each) => each.text).toList(), [
+      'after stored',
+      'after next',
+    ]);
     limited.close();
     await node.close(force: true);
   },
-  'a change keeps the retained messages': () async {
-    await client.publish(topic, 'retained', retain: true);
-    final subscription = client.subscribe([topic], from: StartAt.retained);
-    await subscription.ready;
-    await client.publish(topic, 'live');
-    await subscription.setFilters([topic, 'other']);
-    final messages = subscription.cast<TidingsMessage>().take(2);
-    expect(await messages.map((each) => each.text).toList(), [
-      'retained',
-      'live',
-    ]);
+  'an add fails when its time is over': () async {
+    final offline = TidingsClient(noNode, retryFor: Duration.zero);
+    final subscription = offline.subscribe([]);
+    await fails(subscription.add(topic), TidingsErrorKind.unavailable);
+    expect([...subscription.filters], []);
+    offline.close();
+  },
+  'remove drops the messages that wait, and the cursor follows the listener':
+      () async {
+        final (kept, left) = ('$topic/kept', '$topic/left');
+        await [client.set(kept, 'kept'), client.set(left, 'left')].wait;
+        final subscription = client.subscribe([left], from: StartAt.retained);
+        await subscription.ready;
+        await subscription.add(kept, from: StartAt.retained);
+        expect([subscription.cursor, ...subscription.cursorFilters], [null]);
+        subscription.remove(left);
+        expect((await subscription.first as TidingsMessage).text, 'kept');
+        expect([...subscription.cursorFilters], [kept]);
+      },
+  'refused presence options leave the previous ones': () async {
+    final room = client.subscribe([
+      topic,
+    ], presence: const PresenceOptions(member: 'ann'));
+    await room.presence.firstWhere((state) => state.count == 1);
+    await fails(
+      room.setPresence(PresenceOptions(member: 'ann', data: 'x' * 2000)),
+      TidingsErrorKind.invalidRequest,
+    );
+    final changed = room.presence.firstWhere(
+      (state) => state.members.any((member) => member.data == 'busy'),
+    );
+    await room.setPresence(const PresenceOptions(member: 'ann', data: 'busy'));
+    await changed;
+  },
+  'a paused listener of a state gets the changes merged': () async {
+    await client.set('$topic/old', 'old');
+    final state = client.state('$topic/+');
+    final paused = StreamIterator(state);
+    await paused.moveNext();
+    expect(
+      [paused.current.isComplete, ...paused.current.changed.keys],
+      [true, '$topic/old'],
+    );
+    await [
+      client.set('$topic/brief', 'brief'),
+      client.clear('$topic/brief'),
+      client.clear('$topic/old'),
+      client.set('$topic/new', 'first'),
+      client.set('$topic/new', 'second', timeToLive: const Duration(hours: 1)),
+    ].wait;
+    await state.firstWhere(
+      (_) => state['$topic/new']?.text == 'second' && state.values.length == 1,
+    );
+    await paused.moveNext();
+    expect(
+      [...paused.current.changed.values.map((each) => each.text)],
+      ['second'],
+    );
+    expect([...paused.current.removed], ['$topic/old']);
+  },
+  'get returns the attributes of the value': () async {
+    await client.publish(
+      topic,
+      {'a': 1},
+      retain: true,
+      type: 'größe',
+      timeToLive: const Duration(hours: 1),
+      properties: {
+        'a b': ['é &=+', '2'],
+      },
+      responseTopic: 'answers/ä',
+      correlationData: [0, 255],
+    );
+    final value = (await client.get(topic)).message!;
+    expect(
+      [
+        value.json,
+        value.type,
+        value.properties,
+        value.responseTopic,
+        value.correlationData,
+      ],
+      [
+        {'a': 1},
+        'größe',
+        {
+          'a b': ['é &=+', '2'],
+        },
+        'answers/ä',
+        [0, 255],
+      ],
+    );
+    expect(value.expiresAt!.isAfter(value.time), true);
   },
   'a publish sends its data as it was at the call': () async {
     final draft = {'text': 'Hello'};
