@@ -291,7 +291,6 @@ final class Publisher {
     _gathering = Timer(_slowRequest, _stopGathering);
     unawaited(
       _send(batch).whenComplete(() {
-        _inFlight.remove(batch);
         if (isRetry) _retriesInFlight--;
         _stopGathering();
       }),
@@ -369,6 +368,7 @@ final class Publisher {
           : error.copyWith(kind: TidingsErrorKind.unavailable);
       results = List.filled(messages.length, (null, whole));
     }
+    _inFlight.remove(batch);
     if (_transport.scope.isCancelled) return;
 
     for (final (index, (_, error)) in results.indexed) {
@@ -634,7 +634,6 @@ final class Publisher {
     _gathering?.cancel();
     for (final messages in _inFlight.expand((batch) => batch.values)) {
       for (final message in messages) {
-        if (message.result.isCompleted) continue;
         _abandon(message..uncertainSince ??= DateTime.now(), _unknownAtClose);
       }
     }

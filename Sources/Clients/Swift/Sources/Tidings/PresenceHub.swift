@@ -133,6 +133,8 @@ actor PresenceHub {
       let kinds: [String?: TidingsError.Kind] = ["forbidden": .forbidden, "presence-full": .limit]
       return fail(topic, in: stream, TidingsError(kinds[notice["code"] as? String] ?? .unavailable, detail))
     }
+    // A change can still arrive for an earlier stay in the room.
+    guard room.members != nil || notice["members"] != nil else { return }
     var members = notice["members"] != nil && notice["partial"] as? Bool != true ? [:] : room.members ?? [:]
     for member in Member.list(notice["left"]) { members[Topic(member.id)] = nil }
     for member in Member.list(notice["members"]) + Member.list(notice["joined"]) { members[Topic(member.id)] = member }

@@ -246,7 +246,6 @@ actor Publisher {
     }
     Task { [batch] in
       await send(batch, Proof(token: token, grants: batch.parts.compactMap(\.queue.grant)))
-      inFlight.removeAll { $0 === batch }
       stopGathering()
     }
   }
@@ -299,6 +298,7 @@ actor Publisher {
       [count = entries.count] in try PublishRequest.results(of: $0, count: count)
     }
     guard !transport.pathWatch.isClosed else { return endAllCalls() }
+    inFlight.removeAll { $0 === batch }
 
     var results: [Result<PublishReceipt, TidingsError>]
     var whole: TidingsError?

@@ -148,8 +148,9 @@ actor StreamReader {
   func follow(members topics: Set<Topic>, _ wanted: Membership, version: Int) {
     guard version > membersVersion else { return }
     if membersVersion == 0 { startReading() }
+    // A call that was overtaken may have removed a room that is now back, and needs its list again.
+    if membership != wanted || version > membersVersion + 1 { exchange?.interrupt() }
     membersVersion = version
-    if membership != wanted { exchange?.interrupt() }
     membership = wanted
     rooms.remove(rooms.all.filter { !topics.contains($0.filter) })
     isOpenEnded = true
