@@ -86,10 +86,11 @@ class PysherPage:
 
 class Page(WebSocket):
     def __init__(self, node, application=SHOP, secret=SECRET):
+        # The first call installs the library. A connection that is open meanwhile would miss its pings.
+        self.server = server(node, application, secret)
         super().__init__(
             node.port, f"/app/{application['key']}?protocol=7", protocol=None, headers=["Origin: https://shop.example"]
         )
-        self.server = server(node, application, secret)
         self.id = json.loads(self.expect("pusher:connection_established")["data"])["socket_id"]
 
     def expect(self, event):
