@@ -54,7 +54,3 @@ class FaultyCluster(Cluster):
         self._set(broker, CUT_PORTS, *(edge.cluster_port for edge in self.edges))
         for edge in self.edges:
             self._set(edge, CUT_PORTS, broker.cluster_port)
-
-    def repair_network(self):
-        for node in self.nodes:
-            self._set(node, CUT_PORTS, *[0] * MAXIMUM_PORTS)

@@ -49,9 +49,6 @@ class SubscriberPool:
         self.process = None
         self.final_report = None
 
-    def start_on(self, edges):
-        self.plan["edges"] = [(edge.host, edge.port) for edge in edges]
-
     def start(self):
         self.process = subprocess.Popen(
             [sys.executable, "-B", "-m", __name__, json.dumps(self.plan)],

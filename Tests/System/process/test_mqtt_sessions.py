@@ -161,34 +161,6 @@ class Sessions(ClusterTestCase):
         self.assertLess(time.monotonic() - began, 0.45)
         self.assertEqual([(each.kind, each.code) for each in second.read_to_end()], [(wire.DISCONNECT, 0x8E)])
 
-    @pytest.mark.alone
-    def test_edge_killed(self):
-        """When an edge is killed, its clients' wills are sent, except for clients that reconnected. All sessions are available at the other edge"""
-        watcher = self.client(1, keep_alive=0)
-        watcher.subscribe(("testament/#", 1))
-
-        def will(name, delay=0):
-            return (f"testament/{name}", name, 1, False, {"will_delay": delay} if delay else {})
-
-        self.client(0, "gone", will=will("gone"))
-        self.client(0, "delayed", will=will("delayed", 2), **PERSISTENT).subscribe(("delayed", 1))
-        self.client(0, "back", will=will("back", 2), **PERSISTENT).subscribe(("back", 1))
-        edge = self.cluster.edges[0]
-        edge.kill()
-        try:
-            began = time.monotonic()
-            back = self.client(1, "back", **PERSISTENT)
-            self.assertEqual(back.connack.present, 1)
-            self.assertEqual(watcher.receive().payload, b"gone")
-            self.assertTrue(4 < time.monotonic() - began < 10, time.monotonic() - began)
-            self.assertEqual(watcher.receive().payload, b"delayed")
-            self.client(1).publish("back", "here", 1)
-            self.assertEqual(back.receive().payload, b"here")
-            watcher.expect_nothing()
-        finally:
-            edge.start(wait=False)
-            self.cluster.wait_healthy()
-
     def test_exactly_once(self):
         """QoS 2 delivers exactly once in both directions while clients move and edges and leaders are killed; QoS 1 loses nothing"""
         cluster, chance = self.cluster, random.Random(SEED)

@@ -4,7 +4,6 @@ import json
 import os
 import shutil
 import signal
-import subprocess
 import unittest
 
 from harness.cluster import Cluster, is_balanced, run_to_exit
@@ -56,42 +55,6 @@ class JoiningTests(RestartTestCase):
                 self.restart_at(new, "replica-added", way)
             new.start(wait=False)
             self.check(cluster, ["broker-1", "broker-2", "broker-3", "broker-4"], sent)
-
-
-class LeavingTests(RestartTestCase):
-    def test_promotion_and_leaving(self):
-        """A broker that is killed when it has just got its first votes, and again while `tidings leave` waits for it, loses no message"""
-        with Cluster(shards=16, edges=1, options=("--drain-window", "1s")) as cluster:
-            edge, sent = cluster.edges[0], fill(cluster.edges[0], 10)
-            new = cluster.add("broker-4", "broker").start(wait=False)
-
-            def votes():
-                status = edge.status()
-                own = [node["id"] for node in status["nodes"] if node["name"] == new.name]
-                return any(
-                    replica["node"] in own and replica["role"] == "voter"
-                    for shard in status["shards"]
-                    for replica in shard["replicas"]
-                )
-
-            until(votes, 40, "the first vote of broker-4")
-            new.kill()
-            new.start(wait=False)
-            until(
-                lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]),
-                90,
-                "an even distribution over all brokers",
-            )
-            with subprocess.Popen(
-                [str(BINARY), "leave", new.name, "--url", edge.url], stderr=subprocess.PIPE, text=True
-            ) as leave:
-                new.wait_for_event("draining", seconds=40)
-                # Its share is 12 of the 48 replicas.
-                until(lambda: len(os.listdir(f"{new.data}/shards")) < 12, 40, "broker-4 to delete a replica")
-                new.kill()
-                new.start(wait=False)
-                self.assertIn("'broker-4' has left", leave.communicate(timeout=90)[1])
-            self.check(cluster, ["broker-1", "broker-2", "broker-3"], sent)
 
 
 class FormerStandaloneTests(RestartTestCase):

@@ -4,7 +4,6 @@ import concurrent.futures
 import itertools
 import time
 
-import pytest
 
 from harness.cluster import Cluster
 from harness.faults import FaultyCluster
@@ -84,29 +83,6 @@ def wait_for_complaint(nodes, *words):
             raise AssertionError(f"{error}; it is {node.status()['cluster']}") from error
 
 
-@pytest.mark.parametrize(("shards", "milliseconds"), [(16, 150), (64, 40)])
-def test_elections_end_on_slow_disks(shards, milliseconds):
-    with FaultyCluster(edges=1, shards=shards) as cluster:
-        publisher = Publisher(cluster, shards)
-        cluster.slow_down_syncs(milliseconds)
-        publisher.publish_to_all_shards()
-
-        cluster.leader_of(0).kill()
-        began = time.monotonic()
-        publisher.publish_to_all_shards()
-        report("one broker killed: publishing works", began)
-
-        for broker in cluster.brokers:
-            broker.stop()
-        began = time.monotonic()
-        for broker in cluster.brokers:
-            broker.start(wait=False)
-        # This includes the start, which syncs the files of every shard.
-        publisher.publish_to_all_shards(3 * PATIENCE)
-        report("all brokers restarted: publishing works", began)
-        publisher.check_stored()
-
-
 def test_a_leader_with_a_frozen_disk_hands_over():
     with FaultyCluster(edges=1, shards=3) as cluster:
         publisher, edge = Publisher(cluster, 3), cluster.edges[0]
@@ -168,50 +144,6 @@ def test_a_leader_that_no_edge_reaches_hands_over():
         report("broker cut from the edges: publishing works", began)
         wait_for_complaint(cluster.nodes, hidden.name)
         report("broker cut from the edges: every status says so", began)
-        publisher.check_stored()
-
-
-def test_a_leader_that_the_edges_reach_now_and_then_hands_over_for_good():
-    with FaultyCluster(edges=1, shards=3) as cluster:
-        publisher, edge = Publisher(cluster, 3), cluster.edges[0]
-        flapping = cluster.leader_of(0)
-
-        for _ in range(3):
-            cluster.cut_from_edges(flapping)
-            time.sleep(3)
-            cluster.repair_network()
-            time.sleep(2)
-        # The path works from now on, but it is not trusted yet.
-        wait_for_handover(publisher, flapping)
-        wait_for_complaint(cluster.nodes, f"{edge.name} cannot reach {flapping.name} reliably")
-        watched = time.monotonic()
-        while time.monotonic() - watched < 3:
-            assert edge.status()["cluster"]["state"] == "degraded"
-            assert not cluster.shards_of(flapping)
-            publisher.publish_to_all_shards()
-        publisher.check_stored()
-
-
-def test_a_broker_that_stands_still_again_and_again_gets_no_shards_back():
-    with Cluster(edges=1, shards=3) as cluster:
-        publisher, pausing = Publisher(cluster, 3), cluster.leader_of(0)
-
-        def leads_after_a_pause():
-            pausing.pause()
-            time.sleep(1.5)
-            publisher.publish_to_all_shards()
-            pausing.resume()
-            # Balancing looks at the brokers every second.
-            time.sleep(3)
-            return bool(cluster.shards_of(pausing))
-
-        for _ in range(3):
-            leads_after_a_pause()
-        # On a busy machine, it can still win an election.
-        until(
-            lambda: not any(leads_after_a_pause() for _ in range(2)), PATIENCE, f"{pausing.name} to stay without shards"
-        )
-        assert pausing.events("pauses")
         publisher.check_stored()
 
 

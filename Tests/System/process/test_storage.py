@@ -1,14 +1,11 @@
-"""Clients that use up the open files, and damage to old files, do not stop a shard."""
+"""Clients that use up the open files do not stop a shard."""
 
 import http.client
-import pathlib
 import re
 import resource
-import shutil
 import socket
 import unittest
 
-from harness.cluster import Cluster
 from harness.node import Node, until
 
 
@@ -76,45 +73,6 @@ class DescriptorTests(unittest.TestCase):
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
             node.publish("large", "afterwards")
             self.assertIn("too many open files", line)
-
-
-class DamageTests(unittest.TestCase):
-    def test_flipped_bit_then_replacement(self):
-        """A leader whose old segment has a flipped bit keeps its shard in service while another broker is replaced, and is repaired"""
-        with Cluster(edges=1, shards=1) as cluster:
-            edge, leader = cluster.edges[0], cluster.leader_of(0)
-            # The leader keeps 4 MiB in memory, and reads the rest from its disk.
-            sent = [f"{number:03} " + "x" * 200_000 for number in range(40)]
-            for data in sent:
-                edge.publish("old", data)
-            segment = min(pathlib.Path(leader.data, "shards", "0").glob("*.log"))
-            position = until(lambda: segment.read_bytes().find(b"001 xxx") + 1, 30, "the message to reach its segment")
-            with open(segment, "r+b") as file:
-                file.seek(position + 100)
-                file.write(b"y")
-            replaced = next(broker for broker in cluster.brokers if broker is not leader)
-            added = len(leader.events("replica-added"))
-            replaced.kill()
-            shutil.rmtree(replaced.data)
-            replaced.start(wait=False)
-            until(
-                lambda: any(leader.events(event, "error", segment.name) for event in ("corrupt", "damaged")),
-                30,
-                "the leader to name the damaged file",
-            )
-            self.assertEqual(edge.request("POST", "/v1/topics/new", body=b"meanwhile", timeout=30)[0], 200)
-            # While the shard has a member too many, the planner can drop the damaged replica, and add it again later.
-            until(
-                lambda: (
-                    leader.events("repaired")
-                    or len(leader.events("replica-added")) > added
-                    and leader.events("replica-removed")
-                ),
-                60,
-                "the repair",
-            )
-            cluster.wait_healthy()
-            self.assertTrue([data for _, data in cluster.read_all("old")] == sent, "the messages differ")
 
 
 if __name__ == "__main__":

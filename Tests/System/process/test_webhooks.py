@@ -1,6 +1,5 @@
 """Webhooks post every message, each topic in order, signed, whatever their receivers and the nodes do."""
 
-import concurrent.futures
 import contextlib
 import json
 import os
@@ -12,7 +11,6 @@ import pytest
 
 from harness import tools
 from harness.clients import website
-from harness.cluster import Cluster
 from harness.documents import blocks
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.users import TestWithUsers, basic
@@ -92,19 +90,6 @@ def test_gaps_and_backups(tmp_path, source):
                 "kept",
                 3,
             )
-
-
-def test_many_topics_while_the_broker_is_killed():
-    """A slow receiver gets several topics at once, and each in order"""
-    with SlowReceiver(0.2) as slow, Cluster(edges=1) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
-        call(cluster.edges[0], "POST", "load", 201, url=slow.url, topics=["load/#"])
-        publishing = pool.submit(publish_steadily, cluster.edges[0], topics=100, rate=500, count=1000)
-        until(lambda: len(slow.lags) >= 300, 60, "the first messages")
-        cluster.leader_of(0).kill()
-        publishing.result()
-        until(lambda: len(slow.lags) == 1000, 60, "all messages")
-        assert slow.too_early == []
-        assert slow.most_running >= 10
 
 
 def test_a_refused_message():

@@ -2,6 +2,7 @@
 
 import contextlib
 import fcntl
+import functools
 import importlib
 import os
 import pathlib
@@ -45,6 +46,7 @@ def build_folder(name):
         yield folder
 
 
+@functools.cache
 def build(name):
     """Returns the commands that start a library's adapter, by the name of each variant. Without a compiler, it raises `SkipTest`."""
     with build_folder(name) as folder:
