@@ -3,6 +3,8 @@
 import json
 import subprocess
 
+import pytest
+
 from harness import javascript
 from harness.access import create_token
 from harness.browser import BrowserTestCase
@@ -74,6 +76,7 @@ def compiled(code):
 
 
 class ReactNativeTests(BrowserTestCase):
+    @pytest.mark.slow
     def test_react_native(self):
         """With what React Native has, a client subscribes, loads, publishes, reads a run, enters a room, and is refused and aborted"""
         polyfill = (javascript.DEBIAN_MODULES / "whatwg-fetch/dist/fetch.umd.js").read_text()

@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness import clients_cluster
 from harness.clients import Balancer, running
 from harness.node import Node
@@ -11,6 +13,7 @@ LONGEST_SILENCE = 90
 
 
 class HeartbeatTests(clients_cluster.AdaptersTestCase):
+    @pytest.mark.slow
     def test_heartbeats(self):
         """A client keeps a quiet connection, and replaces one that has died silently"""
 

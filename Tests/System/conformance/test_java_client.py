@@ -71,6 +71,7 @@ def test_library(case, library, checks, node):
         check(strict.url)
 
 
+@pytest.mark.slow
 def test_package(tmp_path):
     """Maven builds Java 8 bytecode, with the licence, the sources and the Javadoc"""
     project = shutil.copytree(java.LIBRARY, tmp_path / "tidings-java", ignore=shutil.ignore_patterns("target"))
@@ -148,6 +149,7 @@ def test_guide_worker(programs, fresh_node, tmp_path):
             worker.kill()
 
 
+@pytest.mark.slow
 def test_guide_flow(library, node, tmp_path):
     """The Kotlin program signs in, ends when its flow is cancelled, and continues at its stored cursor"""
     environment = os.environ | tools.toolchain("kotlinc") | {"JAVA_OPTS": " ".join([*java.QUICK_START, "-Xmx512m"])}

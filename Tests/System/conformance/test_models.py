@@ -12,6 +12,8 @@ import threading
 import unittest
 import urllib.request
 
+import pytest
+
 from harness.browser import Browser
 from harness.documents import PYTHON_CLIENT, blocks
 from harness.node import ROOT, Node, until
@@ -158,6 +160,7 @@ class ModelTests(NodeTest):
         application.terminate()
         self.assertEqual([message.type for message in page], ["failed"])
 
+    @pytest.mark.slow
     def test_recipes(self):
         """The answer of each client arrives on its topic, which is then closed"""
         _, python, environment = self.start_model()
@@ -177,6 +180,7 @@ class ModelTests(NodeTest):
                 answer = self.fetch("GET", f"/v1/streams/{topic}")
                 self.assertEqual((answer.body.decode(), answer["Stream-Closed"]), (ANSWER, "true"))
 
+    @pytest.mark.slow
     def test_agent(self):
         """A page has the exact reasoning, tool call, result and answer of OpenAI's client after each reload, and is told when they have expired"""
 

@@ -13,6 +13,8 @@ import re
 import shutil
 import tempfile
 
+import pytest
+
 from harness.documents import routes_in_source
 from harness.node import ROOT, free_port, until
 from harness.users import TestWithUsers, basic
@@ -71,6 +73,7 @@ class Description(NodeTest):
         if types and "*/*" not in types:
             self.assertIn(response["Content-Type"].split(";")[0], types, f"{method} {path}: {response.status}")
 
+    @pytest.mark.slow
     def test_schemathesis(self):
         """The node answers every valid and invalid request as documented, and never with an internal error"""
         cluster = self.fetch("GET", "/v1/cluster").json()["cluster"]["id"]

@@ -1,8 +1,11 @@
 """The oracle of process/test_oracle.py judges the Swift library, which must be compiled first."""
 
+import pytest
+
 from harness.oracle.story import COMPILED, play
 
 
+@pytest.mark.slow
 def test_swift_keeps_the_promise():
     report = play(1, COMPILED)
     print(report)

@@ -4,6 +4,8 @@ import json
 import re
 import subprocess
 
+import pytest
+
 from harness.documents import blocks
 from harness.javascript import run
 from harness.node import ROOT
@@ -37,6 +39,7 @@ def test_no_name_is_ambiguous_in_an_app(tmp_path):
     assert set(re.findall(r"cannot find type '(\w+)'", errors)) == ours
 
 
+@pytest.mark.slow
 def test_reference(tmp_path):
     """Every public declaration has a comment, and DocC builds them without a warning"""
     graphs = tmp_path / "graphs"
@@ -76,6 +79,7 @@ def test_reference(tmp_path):
     )
 
 
+@pytest.mark.slow
 def test_by_url(tmp_path, monkeypatch):
     """The manual's project gets the published client by its URL, and a version cannot be published twice"""
     (tmp_path / "gitconfig").write_text("[user]\nname = Test\nemail = test@example.com\n")

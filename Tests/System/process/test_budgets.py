@@ -7,6 +7,8 @@ import socket
 import tempfile
 import unittest
 
+import pytest
+
 from harness.access import create_token
 from harness.cluster import Cluster
 from harness.http2 import Connection
@@ -160,6 +162,7 @@ class InputTests(BudgetTestCase):
         )
         self.assert_ratio(140_000, 0)
 
+    @pytest.mark.slow
     def test_cluster(self):
         """Small requests that become large batches reach the brokers: one split body, and many MQTT clients with topic aliases in one turn"""
         cluster = Cluster(brokers=1, edges=1, options=("--event-loops", "1", "--shards", "1"))
@@ -242,6 +245,7 @@ class WaitingInputTests(BudgetTestCase):
 
 
 class RandomnessTests(BudgetTestCase):
+    @pytest.mark.slow
     def test_colliding_topics(self):
         """Topics whose public hashes collide cost no more time than others"""
         self.start("--shards", "1")

@@ -6,6 +6,8 @@ import shutil
 import subprocess
 import unittest
 
+import pytest
+
 from harness.cluster import Cluster, is_balanced
 from harness.node import BINARY, until
 
@@ -29,6 +31,7 @@ def contains(broker, text):
 
 
 class DeletionTests(unittest.TestCase):
+    @pytest.mark.slow
     def test_space(self):
         """The disk space of deleted topics is free again within a minute, on all brokers. Other topics keep their messages, also on a new broker"""
         # Each shard reserves space.

@@ -10,6 +10,8 @@ import socket
 import subprocess
 import threading
 
+import pytest
+
 from harness import tools
 from harness.clients import Balancer, running
 from harness.cluster import Cluster
@@ -203,6 +205,7 @@ class Side:
             return True
 
 
+@pytest.mark.slow
 def test_broker_killed(tmp_path):
     """Each page gets every line of both application servers once, no subscriber is disconnected, and SSE resumes what Rails has published"""
 

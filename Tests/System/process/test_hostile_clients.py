@@ -207,6 +207,7 @@ class TimeTests(HostileTestCase):
         self.assertEqual(statuses, [401, 400])
         self.assertLess(self.node.processor_time() - before, 1)
 
+    @pytest.mark.slow
     def test_compressed_messages(self):
         """Many connections with messages that decompress to a megabyte each slow down only their own user"""
         self.start()
@@ -238,6 +239,7 @@ class TimeTests(HostileTestCase):
         for start in ({"last": 1}, {"retained": True}, {"since": "earliest"}):
             self.assertEqual(self.assert_ann_is_served(lambda: read("7", start)), ["eve/a/a/a/a/a/a/a/a/a/7"], start)
 
+    @pytest.mark.slow
     def test_many_reads(self):
         """More expensive reads of one user than a shard takes at once do not keep the reads of another waiting"""
         self.start()
@@ -261,6 +263,7 @@ class TimeTests(HostileTestCase):
             self.assertEqual([event["topic"] for event in json.loads(body)["events"]], ["ann/1"])
         self.assertLess(self.node.processor_time() - before, 2)
 
+    @pytest.mark.slow
     def test_overlapping_subscriptions(self):
         """The filters that one user may subscribe to, over all its connections, add little time to its messages"""
         self.start()
@@ -280,6 +283,7 @@ class TimeTests(HostileTestCase):
         self.assertEqual([answer["op"] for answer in answers], ["subscribed"] + ["error"] * 32)
         self.assertIn("shapes", answers[1]["detail"])
 
+    @pytest.mark.slow
     def test_many_forks(self):
         """Forks of a stream, whose answers arrive together, slow down only their own user and are all created"""
         self.start()
@@ -322,6 +326,7 @@ class TimeTests(HostileTestCase):
         self.assertLess(self.node.processor_time() - before, 0.75)
         self.assertEqual([list(client.unsubscribe(filters[0])) for _ in range(2)], [[0], [0x11]])
 
+    @pytest.mark.slow
     def test_closing_with_many_filters(self):
         """The filters of a connection that closes are removed in steps"""
         self.start(rules="user root status\n")
@@ -349,6 +354,7 @@ class TimeTests(HostileTestCase):
         self.assert_ann_is_served(attack)
         self.assertLess(self.node.processor_time() - before, 1.5)
 
+    @pytest.mark.slow
     def test_many_audiences(self):
         """A large batch for many subscribers with different filters slows down only these, and they get all of it"""
         self.start()
@@ -372,6 +378,7 @@ class TimeTests(HostileTestCase):
         self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)) * 3)
         self.assertLess(self.node.peak_memory() - before, 80 * MiB)
 
+    @pytest.mark.slow
     def test_many_audiences_of_unstored_messages(self):
         """They also get all of a batch that no subscriber can read from the log, and others do not wait for it"""
         self.start()
@@ -390,6 +397,7 @@ class TimeTests(HostileTestCase):
         self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)))
         self.assertLess(self.node.peak_memory() - before, 80 * MiB)
 
+    @pytest.mark.slow
     def test_many_packets_in_one_message(self):
         """One WebSocket message with hundreds of large MQTT packets takes turns, and each packet is answered"""
         self.start()
@@ -414,6 +422,7 @@ class TimeTests(HostileTestCase):
 
 
 class MemoryTests(HostileTestCase):
+    @pytest.mark.slow
     def test_large_message_for_many_polls(self):
         """The copies of a large message for many waiting polls count for their user, stored or not"""
         self.start("--memory", "128MiB")

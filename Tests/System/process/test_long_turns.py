@@ -1,5 +1,7 @@
 """Work that a node starts itself does not stop its event loops. All other tests look for long turns too; see harness/long_turns.py."""
 
+import pytest
+
 from harness.cluster import Cluster
 from harness.node import Node, until
 from harness.resp import RedisConnection, command
@@ -13,6 +15,7 @@ def test_turns_are_measured():
         assert node.metric("tidings_event_loop_turn_seconds_count") > before > 0
 
 
+@pytest.mark.slow
 def test_the_death_of_a_crowded_edge():
     """When an edge with 100,000 channels dies, its subscribers no longer count, and the leader keeps its office"""
     cluster = Cluster(edges=2, shards=1, options=("--redis-prefix", "none"))

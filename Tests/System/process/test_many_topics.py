@@ -5,11 +5,14 @@ import pathlib
 import subprocess
 import unittest
 
+import pytest
+
 from harness.node import BINARY, Node, until
 from harness.terminal import VARIABLES
 
 
 class ManyTopicsTests(unittest.TestCase):
+    @pytest.mark.slow
     def test_snapshots(self):
         """All shards of an event loop get their turn for a large snapshot, while each of them always has a new one due"""
         with Node("--event-loops", "1", "--durability", "memory", "--retention", "1s,1GiB", shards=16) as node:
@@ -31,6 +34,7 @@ class ManyTopicsTests(unittest.TestCase):
             # With --durability memory, the kill can take the last batches.
             self.assertEqual(node.get("/v1/topics/device/0")[2], b"x" * 1000)
 
+    @pytest.mark.slow
     def test_split(self):
         """A state that is divided on another thread has all its topics in the two halves, also after a restart"""
         with Node("--shards", "1") as node:

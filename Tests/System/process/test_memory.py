@@ -13,6 +13,8 @@ import subprocess
 import tempfile
 import unittest
 
+import pytest
+
 from harness.access import create_token
 from harness.cluster import Cluster
 from harness.mqtt import wire
@@ -98,6 +100,7 @@ class GroupTests(AccessTestCase):
             print(f"peak: {node.peak_memory() // MiB} MiB")
             self.assertLess(node.peak_memory(), 250 * MiB)
 
+    @pytest.mark.slow
     def test_large_messages_for_many_groups(self):
         """All groups get their messages, and the link to their edge stays open"""
         cluster = Cluster(brokers=1, edges=1, shards=4, options=("--event-loops", "1"))
@@ -177,6 +180,7 @@ class HostileUserTests(AccessTestCase):
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(publish, range(128)))
 
+    @pytest.mark.slow
     def test_everything_at_once(self):
         """A user without limits takes all that it can of a node with 512 MiB. The node serves another user, and starts again"""
         self.node = self.enterContext(ConfinedNode(self.LIMIT, "--event-loops", "2", *self.options(), shards=16))
@@ -229,6 +233,7 @@ class SmallestBrokerTests(unittest.TestCase):
 
 
 class DisplacementTests(AccessTestCase):
+    @pytest.mark.slow
     def test_sessions(self):
         """An anonymous reader that keeps changing its stored session deletes no message, and the disk gets its space back"""
         rules = "anyone subscribe news/#\n"

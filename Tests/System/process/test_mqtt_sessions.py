@@ -161,6 +161,7 @@ class Sessions(ClusterTestCase):
         self.assertLess(time.monotonic() - began, 0.45)
         self.assertEqual([(each.kind, each.code) for each in second.read_to_end()], [(wire.DISCONNECT, 0x8E)])
 
+    @pytest.mark.slow
     def test_exactly_once(self):
         """QoS 2 delivers exactly once in both directions while clients move and edges and leaders are killed; QoS 1 loses nothing"""
         cluster, chance = self.cluster, random.Random(SEED)

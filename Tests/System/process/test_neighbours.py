@@ -196,6 +196,7 @@ def write_until_refused(post):
     pytest.fail("there is no limit on writes")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["grant", "rule", "device", "Mercure"])
 def test_writes(start, kind):
     """However a client has signed in, it cannot push the messages of others out of the log"""
@@ -217,6 +218,7 @@ def test_writes(start, kind):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_writes_of_visitors(start):
     """Anonymous readers of a hub, whose subscriptions are stored as events, evict no history and lock out no other reader"""
     site = start(Mercure, "--retention", "16MiB")
@@ -229,6 +231,7 @@ def test_writes_of_visitors(start):
 # -- Connections
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", SITES)
 def test_connections_of_one_client(start, kind):
     """One visitor or member opens more connections than the node has"""
@@ -264,6 +267,7 @@ def test_connections_of_a_stranger(start, beginning):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_connections_of_many_members(start):
     """Many members take all connections that they get. There is still room for servers"""
     site = start(React, "--max-connections", "200")
@@ -276,6 +280,7 @@ def test_connections_of_many_members(start):
 # -- Memory. Each attack asks for more than the node has.
 
 
+@pytest.mark.slow
 def test_handshakes(start):
     """A stranger announces a ClientHello of 128 KiB on each connection"""
     site = start(React)
@@ -284,6 +289,7 @@ def test_handshakes(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_unread_messages(start):
     """A user sends each of its subscriptions a message that is six times as large in JSON, and reads nothing"""
     site = start(Compose)
@@ -305,6 +311,7 @@ def hold_devices(site, count, packets):
         answer(site.hold(mqtt.connect() + packets + mqtt.PING, "mqtt"), mqtt.PONG)
 
 
+@pytest.mark.slow
 def test_equal_filters(start):
     """Anonymous MQTT clients subscribe to the same long filters"""
     site = start(React, rules="anyone subscribe news/#")
@@ -312,6 +319,7 @@ def test_equal_filters(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_topic_aliases(start):
     """Anonymous MQTT clients set long topic aliases, in messages that are refused"""
     site = start(React, rules="anyone subscribe news/#")
@@ -323,6 +331,7 @@ def test_topic_aliases(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_strangers_on_http2(start):
     """Strangers fill a node with HTTP/2 connections, each with a request that never ends"""
     site = start(React, "--max-connections", "400")
@@ -347,6 +356,7 @@ def test_strangers_on_http2(start):
     site.check()
 
 
+@pytest.mark.slow
 def test_watched_topics(start):
     """Many users each watch the presence of all the topics that they can"""
     site = start(React, rules="users subscribe news/#", memory=80)
@@ -356,6 +366,7 @@ def test_watched_topics(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_tokens(start):
     """Each request has a new large token, as with OpenID. All are served"""
     site = start(React, memory=64)
@@ -369,6 +380,7 @@ def test_tokens(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_worker", [False, True])
 def test_control_characters(start, is_worker):
     """A message of 16 MiB that would be six times as large in JSON reaches its reader"""
@@ -386,6 +398,7 @@ def test_control_characters(start, is_worker):
 # -- What all share
 
 
+@pytest.mark.slow
 def test_values(start):
     """Some users set all the current values that they can. The application and a modest user still create topics"""
     site = start(Compose)
@@ -408,6 +421,7 @@ def test_values(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_groups(start):
     """Some users create all the groups that they can, and leave. The application and a modest user still create theirs"""
     site = start(Compose, "--durability", "memory")
@@ -423,6 +437,7 @@ def test_groups(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_roster_of_a_hub(start):
     """Visitors subscribe to all the selectors that they can. A user's subscription is still listed"""
     site = start(Mercure, "--durability", "memory")
@@ -434,6 +449,7 @@ def test_roster_of_a_hub(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_application_is_a_tenant(start):
     """The only Pusher application has far more members than one user could, and gets every webhook"""
     site = start(Pusher, "--durability", "memory")
@@ -449,6 +465,7 @@ def test_application_is_a_tenant(start):
     site.check_ann()
 
 
+@pytest.mark.slow
 def test_rows_left_out(tmp_path):
     """When a visitor has more channels than the brokers hold, a metric and the status say so, and a member still joins"""
     with Cluster(

@@ -31,6 +31,7 @@ def data(events):
     return [event.get("data") for event in events]
 
 
+@pytest.mark.slow
 def test_the_log_equals_the_committed_rows(postgres):
     """32 writers behind PgBouncer with TLS, while the nodes that read, the brokers and the database are killed, and the log is split"""
 

@@ -84,6 +84,7 @@ def test_every_page_has_a_load():
     assert {name for name in names if printed_limits(name)} - {*LOADS, PUSHER} == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", LOADS)
 def test_honest_load_beside_a_flood(page, tmp_path):
     """One member takes all the messages, bytes and connections that the limits allow. The others notice nothing"""

@@ -97,6 +97,7 @@ def close_code(socket):
     return closed.value.code
 
 
+@pytest.mark.slow
 def test_nodes_killed(tmp_path):
     """Over three edges, events, members and webhooks are right after a leader and an edge are killed"""
     with (

@@ -166,6 +166,7 @@ def test_crowd(week):
     assert (crowd.current, crowd.ended, bystander.failures) == (200, 0, [])
 
 
+@pytest.mark.slow
 def test_crowd_leaves(week):
     """When a crowd leaves before it has caught up, the node stops reading for it"""
     meter = Meter(week.node)
@@ -177,6 +178,7 @@ def test_crowd_leaves(week):
     assert meter.bytes <= BYTES_AFTER_LEAVING
 
 
+@pytest.mark.slow
 def test_greedy_client(week):
     """A client that asks for most of the log with a thousand filters, comes again and again, and never reads, stops nobody, and costs far less than it asks for"""
     meter, attempts = Meter(week.node), 20

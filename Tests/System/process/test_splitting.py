@@ -64,6 +64,7 @@ def data(events):
     return sorted(event["data"] for event in events)
 
 
+@pytest.mark.slow
 def test_a_cluster_grows_under_load_while_leaders_are_killed(tmp_path):
     grow_under_load(tmp_path, kills=True)
 

@@ -13,6 +13,8 @@ import tempfile
 import time
 import unittest
 
+import pytest
+
 from harness.certificates import write_self_signed
 from harness.node import BINARY, Node, free_port, until
 
@@ -317,6 +319,7 @@ class TLSTest(unittest.TestCase):
             before = subscribe(100)
             self.assertLess((subscribe(800) - before) / 800, 24 * 1024)
 
+    @pytest.mark.slow
     def test_rating(self):
         """testssl.sh finds no weak version or cipher, and no known vulnerability"""
         report = pathlib.Path(self.copy(), "report.json")

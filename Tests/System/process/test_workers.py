@@ -285,6 +285,7 @@ def test_owners_of_groups(tmp_path):
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_faults", [False, True])
 def test_many_jobs(tmp_path, has_faults):
     """Each job is done at least once while brokers, edges and workers are killed, and exactly once without faults"""
