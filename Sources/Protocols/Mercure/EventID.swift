@@ -7,14 +7,16 @@ internal import ShardAPI
 enum EventID {
   static let earliest = Bytes("earliest")
   static let rule = """
-    'id' must be one line of at most \(MercureLimits.idBytes) bytes without spaces at its ends. It cannot be \
+    'id' must have at most \(MercureLimits.idBytes) printable ASCII characters, without spaces at its ends. It cannot be \
     'earliest', or begin with '#' or 'urn:tidings:'.
     """
   private static let cursorMark = Array("urn:tidings:".utf8)
 
-  /// Whether a publisher may choose this ID. Spaces at the ends are refused, because `Last-Event-ID` would lose them.
+  /// Whether a publisher may choose this ID. It must survive the header `Last-Event-ID`, which has no character
+  /// encoding, and loses spaces at its ends.
   static func isOfPublisher(_ id: RawSpan) -> Bool {
     guard (1...MercureLimits.idBytes).contains(id.byteCount), EventType.isOneLine(id) else { return false }
+    guard id.endOfRun(from: 0, { $0 < 0x80 }) == id.byteCount else { return false }
     guard !id.byte(at: 0).isOne(of: "# "), !id.byte(at: id.byteCount - 1).isOne(of: " ") else { return false }
     let reserved = earliest
     return !id.has(cursorMark, at: 0) && !id.isEqual(to: reserved.bytes)

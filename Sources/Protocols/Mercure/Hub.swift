@@ -10,7 +10,8 @@ struct Hub: ApplicationSettings {
   static let protocolName = "mercure"
   static let needsCommonOrder = true
   static let path = "/.well-known/mercure"
-  private static let defaultCookies = ["__Secure-mercure_access_token", "mercureAuthorization"]
+  /// The names in Mercure 1.0, in its debug mode without HTTPS, and in Mercure 0.x.
+  private static let defaultCookies = ["__Secure-mercure_access_token", "mercure_access_token", "mercureAuthorization"]
   private static let anyHost = "no hosts"
 
   let topics: HubTopics

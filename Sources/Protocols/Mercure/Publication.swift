@@ -15,9 +15,6 @@ struct Publication {
     try request.requireForm()
     let body = request.body
     var update = try Update(Form(body.bytes))
-    if let topic = update.topics.first(where: Update.isReserved) {
-      return request.refuse(topic, "Only the hub publishes to topics below \(Hub.path).")
-    }
     if let topic = update.topics.first(where: { !caller.claims.selectors.matches($0.bytes) }) {
       return request.refuse(topic, "Your token does not allow publishing to '\(topic.text.prefix(100))'.")
     }

@@ -19,6 +19,9 @@ struct Subscribing {
     self.request = request
     self.caller = caller
     self.stream = stream
+    guard MediaPreference.best(of: ["text/event-stream"], for: request.head.fields, in: request.headSpan) != nil else {
+      throw Problem(.notAcceptable, "A Mercure hub sends only event streams. Send 'Accept: text/event-stream'.")
+    }
     var form = try request.requestHead.query()
     if request.head.method == .query {
       try request.requireForm()

@@ -33,6 +33,11 @@ struct Update {
     retry = form["retry"]
     id = form["id"]
     for topic in named where !topics.contains(topic) { topics.append(topic) }
+    if let topic = topics.first(where: { !$0.isEmpty && ReservedTopics.contains($0) }) {
+      throw Problem(
+        .badRequest,
+        "The topic '\(topic.text.prefix(100))' is reserved. A topic cannot be '*', or a URL that leads to \(Hub.path).")
+    }
     try EventType.check(type.bytes)
     guard type != Self.reservedType else { throw Problem(.badRequest, "The type 'mercure' is reserved for the hub.") }
     if let retry, !Self.isDelay(retry.bytes) { throw Problem(.badRequest, "'retry' must be a number of milliseconds.") }
@@ -42,15 +47,6 @@ struct Update {
   static func isDelay(_ text: RawSpan) -> Bool {
     (1...MercureLimits.retryDigits).contains(text.byteCount)
       && text.endOfRun(from: 0, \.isDecimalDigit) == text.byteCount
-  }
-
-  /// Whether the topic is below the hub's own path, with any scheme and host.
-  static func isReserved(_ topic: Bytes) -> Bool {
-    let url = topic.array.prefix { !$0.endsPath }
-    let levels = url.split(separator: .slash, omittingEmptySubsequences: false)
-    let hasHost = levels.count > 2 && levels[1].isEmpty
-    guard hasHost || url.first == .slash else { return false }
-    return levels.dropFirst(hasHost ? 3 : 1).starts(with: Array(Hub.path.utf8).split(separator: .slash))
   }
 
   func properties() throws(Problem) -> MessageProperties {

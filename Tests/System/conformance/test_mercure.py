@@ -111,10 +111,10 @@ class MercureTest(NodeTest):
         """An event has the ID that its publisher was told, and the type, data and delay of its update."""
         stream = self.subscribe(topic="a b+c#d^")
         generated = self.update("a b+c#d^", "")
-        self.assertEqual(self.update("a b+c#d^", "one\n\n  two", id='id-["é"]', type="change", retry=7), 'id-["é"]')
+        self.assertEqual(self.update("a b+c#d^", "one\n\n  two", id='id-["e"]', type="change", retry=7), 'id-["e"]')
         self.assertEqual(
             [stream.message(), stream.message(), stream.retry],
-            [(generated, None, ""), ('id-["é"]', "change", "one\n\n  two"), 7],
+            [(generated, None, ""), ('id-["e"]', "change", "one\n\n  two"), 7],
         )
 
     def test_several_topics_and_privacy(self):
@@ -123,6 +123,7 @@ class MercureTest(NodeTest):
             ({}, ["public"]),
             (bearer(subscriber_token("/users/ann/{?topic}")), ["public", "for Ann"]),
             ({"Cookie": f"mercureAuthorization={subscriber_token('/books/2')}"}, ["public", "for 2"]),
+            ({"Cookie": f"mercure_access_token={subscriber_token('/books/2')}"}, ["public", "for 2"]),
             (bearer(subscriber_token("*")), ["public", "for Ann", "for 2"]),
             ({"Cookie": f"mercureAuthorization={subscriber_token('*')}", "Sec-Fetch-Site": "cross-site"}, ["public"]),
         ]
@@ -302,7 +303,7 @@ class MercureTest(NodeTest):
             self.update("elsewhere", "", id="of another topic"),
             self.update("r/1", "0"),
             self.update(["x", "r/1", "r/2"], "1"),
-            self.update("r/2", "2", id="own é"),
+            self.update("r/2", "2", id="own e"),
         ]
         self.update("r/1", "3")
         for index, id in enumerate(ids):
@@ -515,7 +516,9 @@ class MercureTest(NodeTest):
             (400, "reserved", {"type": "mercure"}),
             (400, "'retry'", {"retry": "-1"}),
             (400, "UTF-8", {"data": b"\xff"}),
-            (403, "Only the hub", {"topic": ["bad", f"https://a{SUBSCRIPTIONS}/a/b"]}),
+            (400, "'id'", {"id": "é"}),
+            (400, "reserved", {"topic": "*"}),
+            (400, "reserved", {"topic": ["bad", f"https://a{SUBSCRIPTIONS}/a/b"]}),
             (413, "fewer topics", {"topic": ["bad", *range(99)], "data": "x" * 30_000}),
             (401, "Send a token", {"headers": {}}),
             (401, "signature", {"headers": bearer(publisher_token("*", key=SUBSCRIBER_KEY))}),
@@ -524,6 +527,9 @@ class MercureTest(NodeTest):
             self.assertIn(reason, self.assert_problem(self.post(**{"topic": "bad"} | fields), status)["detail"])
         self.update("bad", "good")
         self.assert_receives(stream, "good")
+
+    def test_only_event_streams(self):
+        self.assert_problem(fetch(self.port, "GET", f"{PATH}?topic=a", {"Accept": "application/json"}), 406)
 
     def test_bad_subscriptions(self):
         """A bad selector or token is refused with its reason, which administrators see too."""

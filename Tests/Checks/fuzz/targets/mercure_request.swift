@@ -35,7 +35,6 @@ private func check(body: Bytes, query: Bytes, token: Bytes) throws {
   let granted = try Claims(JSONValue(parsing: token.bytes), text: token, for: .subscribe).selectors
   let interest = try UpdateFilter(Form(query.bytes), granted: granted, in: hub)
   let update = try Update(Form(body.bytes))
-  guard !update.topics.contains(where: Update.isReserved) else { return }
   var records = ByteBuffer()
   for name in update.topics {
     let topic = try hub.topic(name, in: update.isPrivate ? .private : .public)
