@@ -7,24 +7,29 @@ import functools
 import os
 import ssl
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Unpack
+from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Sequence, ValuesView
+from typing import Any, Unpack
 
 from ._background import block_on, block_to_the_end, for_threads
 from ._client import AsyncClient
 from ._drafts import Published, PublishOptions
+from ._errors import InvalidValueError
 from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
+from ._joining import MAX_STATE_BYTES
 from ._messages import Gap, Message
+from ._polling import ConnectionState, OnConnectionState
 from ._runs import START_WITHIN, Run
+from ._state import AsyncState, Change
 from ._subscription import AsyncSubscription, OnRefused
 from ._transport import OnRetry
 from ._users import Disconnected, Presence
+from ._values import Current
 from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job
 from ._writing import LEASE, WAIT, Relayed, RunWriter
 
 
 class Subscription:
-    """Like `AsyncSubscription`, for `for`. Use it from one thread at a time."""
+    """Like `AsyncSubscription`, for `for`. Iterate it from one thread at a time; any thread can call `add` and `remove`."""
 
     def __init__(self, subscription: AsyncSubscription) -> None:
         self._subscription = subscription
@@ -34,19 +39,104 @@ class Subscription:
         """Subscribe with this cursor to continue after the last item that this subscription has returned."""
         return self._subscription.cursor
 
+    @property
+    def filters(self) -> list[str]:
+        return self._subscription.filters
+
+    @property
+    def connection_state(self) -> ConnectionState:
+        return self._subscription.connection_state
+
     def __iter__(self) -> "Subscription":
         return self
 
     def __next__(self) -> Message | Gap:
-        while self._subscription._must_wait():
+        while not (item := self._subscription._take()):
+            if self._subscription._has_ended:
+                raise StopIteration
             block_on(self._subscription._fill())
-        if not self._subscription._has_item():
-            raise StopIteration
-        return self._subscription._pop()
+        return item
+
+    def add(self, filter: str, *, last: int | None = None, retained: bool = False) -> str:
+        """Adds a filter, and returns when it has started. See `AsyncSubscription.add`."""
+        return block_on(self._subscription.add(filter, last=last, retained=retained))
+
+    def remove(self, filter: str) -> None:
+        """Removes a filter at once. See `AsyncSubscription.remove`."""
+
+        async def remove() -> None:
+            self._subscription.remove(filter)
+
+        block_on(remove())
 
     def ack(self, item: Message | Gap) -> None:
         """Acknowledges this item and all earlier ones, so that the consumer does not deliver them again."""
         block_on(self._subscription.ack(item))
+
+
+class State(Mapping[str, Any]):
+    """Like `AsyncState`, for plain code. A background thread keeps it current, and any thread can read it."""
+
+    def __init__(self, state: AsyncState) -> None:
+        self._state = state
+
+    def __getitem__(self, topic: str) -> Any:
+        return self._state[topic]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._state)
+
+    def __len__(self) -> int:
+        return len(self._state)
+
+    def __repr__(self) -> str:
+        return repr(self._state)
+
+    def __enter__(self) -> "State":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def items(self) -> ItemsView[str, Any]:
+        return self._state.items()
+
+    def values(self) -> ValuesView[Any]:
+        return self._state.values()
+
+    def snapshot(self) -> dict[str, Any]:
+        """Returns a copy of the values, which does not change any more."""
+        return self._state.snapshot()
+
+    @property
+    def errors(self) -> dict[str, InvalidValueError]:
+        return self._state.errors
+
+    @property
+    def is_complete(self) -> bool:
+        return self._state.is_complete
+
+    @property
+    def connection_state(self) -> ConnectionState:
+        return self._state.connection_state
+
+    @property
+    def error(self) -> BaseException | None:
+        return self._state.error
+
+    def changes(self) -> Iterator[Change]:
+        """Yields every present value, and then each change. See `AsyncState.changes`."""
+
+        async def step() -> Change | None:
+            return await anext(changes, None)
+
+        changes = self._state.changes()
+        while change := block_on(step()):
+            yield change
+
+    def close(self) -> None:
+        """Stops following the node. The values stay as they are."""
+        block_on(self._state.aclose())
 
 
 class Client:
@@ -105,9 +195,39 @@ class Client:
 
         return block_on(enqueue())
 
+    def get(self, topic: str) -> Current:
+        """Returns the current value of a topic, and its version. See `AsyncClient.get`."""
+        return block_on(self._client.get(topic))
+
+    def set(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> Published:
+        """Publishes a message as the topic's current value. See `AsyncClient.set`."""
+        return block_on(self._client.set(topic, data, **options))
+
+    def clear(self, topic: str, *, if_match: str | None = None) -> Published:
+        """Removes the current value of a topic. See `AsyncClient.clear`."""
+        return block_on(self._client.clear(topic, if_match=if_match))
+
+    def state(
+        self,
+        filter: str,
+        *,
+        decode: Callable[[Any], Any] | None = None,
+        max_bytes: int = MAX_STATE_BYTES,
+        on_complete: Callable[[bool], object] | None = None,
+        on_connection_state: OnConnectionState | None = None,
+    ) -> State:
+        """Returns a dictionary of the current values under a filter, which keeps itself current. See `AsyncClient.state`.
+
+        The three functions run on the library's thread, so they must not call this client.
+        """
+        loading = self._client.state(
+            filter, decode=decode, max_bytes=max_bytes, on_complete=on_complete, on_connection_state=on_connection_state
+        )
+        return State(block_on(loading))
+
     def subscribe(
         self,
-        filters: str | Sequence[str],
+        filters: str | Sequence[str] = (),
         *,
         cursor: str | None = None,
         added: str | Sequence[str] = (),
@@ -119,6 +239,7 @@ class Client:
         timeout: float | None = None,
         newest: bool = False,
         on_refused: OnRefused | None = None,
+        on_connection_state: OnConnectionState | None = None,
     ) -> Subscription:
         """Starts a subscription. See `AsyncClient.subscribe`."""
         return Subscription(
@@ -135,6 +256,7 @@ class Client:
                     timeout=timeout,
                     newest=newest,
                     on_refused=on_refused,
+                    on_connection_state=on_connection_state,
                 )
             )
         )

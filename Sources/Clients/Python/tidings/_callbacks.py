@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextvars
+import logging
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
@@ -25,6 +26,15 @@ async def call(function: Callable[..., Any], *arguments: object) -> Any:
     run = contextvars.copy_context().run
     result = await asyncio.wrap_future(ThreadForEachCall().submit(run, function, *arguments))
     return await result if isinstance(result, Awaitable) else result
+
+
+def tell(name: str, listener: Callable[..., object] | None, *arguments: object) -> None:
+    """Calls a listener of the application. Its failure must not stop the work of the client."""
+    if listener:
+        try:
+            listener(*arguments)
+        except Exception:
+            logging.getLogger("tidings").exception(f"The {name} function has failed.")
 
 
 class OnOwnThread:

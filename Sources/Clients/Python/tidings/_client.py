@@ -12,10 +12,9 @@ from collections.abc import (
     Awaitable,
     Callable,
     Iterable,
-    Mapping,
     Sequence,
 )
-from typing import Unpack
+from typing import Any, Unpack
 
 from ._background import bound_to, in_background
 from ._callbacks import OnOwnThread
@@ -23,14 +22,17 @@ from ._drafts import Encoded, Published, PublishOptions, draft_of
 from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
 from ._history import delete_topic, read_history, remove_message
-from ._messages import Message
-from ._polling import Poller
+from ._joining import MAX_STATE_BYTES
+from ._messages import CLEARED, Message
+from ._polling import Connection, OnConnectionState, Poller
 from ._publishing import Publisher
 from ._runs import START_WITHIN, Run, read_run
+from ._state import AsyncState
 from ._subscription import AsyncSubscription, OnRefused
 from ._tokens import Token, as_list, name_of
 from ._transport import OnRetry, Transport
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
+from ._values import Current, get_value
 from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job, Options, Worker
 from ._writing import LEASE, RETRY_ROUND, WAIT, Relayed, RunWriter, Writers
 
@@ -85,6 +87,7 @@ class AsyncClient:
                 await in_background(self._writers.close())
         finally:
             self._publisher.close()
+            self._poller.close()
             await self._transport.close()
 
     async def publish(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> Published:
@@ -108,9 +111,42 @@ class AsyncClient:
         """
         return self._publisher.enqueue(Encoded(draft_of(topic, data, **options)))
 
+    async def get(self, topic: str) -> Current:
+        """Returns the current value of a topic, if it has one, and the version that a conditional write needs."""
+        return await get_value(self._transport, topic)
+
+    async def set(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> Published:
+        """Publishes a message as the topic's current value. With `if_match=version`, it raises `ConflictError` if the topic has changed."""
+        options["retain"] = True
+        return await self.publish(topic, data, **options)
+
+    async def clear(self, topic: str, *, if_match: str | None = None) -> Published:
+        """Removes the current value of a topic. `if_match` works as in `set`."""
+        return await self.publish(topic, "", type=CLEARED, if_match=if_match)
+
+    async def state(
+        self,
+        filter: str,
+        *,
+        decode: Callable[[Any], Any] | None = None,
+        max_bytes: int = MAX_STATE_BYTES,
+        on_complete: Callable[[bool], object] | None = None,
+        on_connection_state: OnConnectionState | None = None,
+    ) -> AsyncState:
+        """Returns a dictionary of the current values under a filter, once it is complete. It keeps itself current until you close it.
+
+        `decode(data)` converts each value. If it raises, only that topic is missing, and is listed in `errors`. With more than
+        `max_bytes` of values, the state ends with `TooLargeError`. The two listeners are told each change of `is_complete` and of
+        `connection_state`; they must not block.
+        """
+        self._transport.check_open()
+        state = AsyncState(self._transport, filter, decode, max_bytes, on_complete, Connection(on_connection_state))
+        await state._wait_until_loaded()
+        return state
+
     async def subscribe(
         self,
-        filters: str | Sequence[str],
+        filters: str | Sequence[str] = (),
         *,
         cursor: str | None = None,
         added: str | Sequence[str] = (),
@@ -122,6 +158,7 @@ class AsyncClient:
         timeout: float | None = None,
         newest: bool = False,
         on_refused: OnRefused | None = None,
+        on_connection_state: OnConnectionState | None = None,
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
 
@@ -130,8 +167,9 @@ class AsyncClient:
         `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued. With `newest`, a
         subscription that is behind gets only the newest message of each topic.
 
-        To join a room, subscribe again with your cursor, and name the new filters in `added` too. They then start near the cursor, and not
-        with their whole history.
+        To join and leave rooms, start with any filters or none, and call the subscription's `add` and `remove`. If you resume from a
+        stored `cursor` with more filters than before, name the new ones in `added` too, so that they start with new messages.
+        `on_connection_state` is told each change of the subscription's `connection_state`, and must not block.
 
         If the user may not read one of the filters, or no longer, the subscription raises `ForbiddenError`. With `on_refused(filter, error)`
         it continues with the others, and calls this function during the iteration. The refusal of its last filter is still raised.
@@ -139,7 +177,7 @@ class AsyncClient:
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
         subscription = AsyncSubscription(
-            self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused
+            self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused, on_connection_state
         )
         await subscription._start(
             {"cursor": cursor, "since": since, "last": last, "retained": retained}, as_list(added)

@@ -12,7 +12,6 @@ from typing import Any, TypedDict, Unpack
 from ._errors import InvalidRequestError
 from ._tracing import with_trace
 
-CLEARED = "tidings.cleared"
 TEXT = "text/plain; charset=utf-8"
 # The header of a single publish for each field of an event. `retain` is its method.
 HEADERS = {

@@ -1,5 +1,6 @@
 """The exceptions. Each type stands for one thing that the caller can do."""
 
+from collections.abc import Mapping
 from typing import Literal
 
 
@@ -12,6 +13,8 @@ class TidingsError(Exception):
     """For a publish: `refused` if the message was certainly not stored, `unknown` if it may be stored."""
     key: str | None = None
     """For a publish: its idempotency key. Publish again with this key to avoid a duplicate."""
+    _refusals: Mapping[str, "TidingsError"] = {}
+    """The error of each filter, if a node has refused all of them."""
 
 
 class UnavailableError(TidingsError):
@@ -62,6 +65,18 @@ class TopicClosedError(TidingsError):
 
 class ConflictError(TidingsError):
     """The topic has changed since `if_match`, or the consumer exists with other topics."""
+
+
+class RemovedError(TidingsError):
+    """`remove` was called for the filter before `add` had finished."""
+
+
+class TooLargeError(TidingsError):
+    """A filter has more current values than the client may hold."""
+
+
+class InvalidValueError(TidingsError):
+    """The `decode` function of a state has not accepted the value of one topic."""
 
 
 class RunTakenError(TidingsError):

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Literal
 
 from ._callbacks import NETWORK_ERRORS, call, within_deadline
-from ._messages import matches
+from ._filters import matches
 from ._tokens import Spawn, claims_of, renewal_time
 
 MAX_GRANTS = 100_000  # that a client keeps; it then forgets the oldest
@@ -67,6 +67,10 @@ class GrantCache:
         for each in calls:
             found |= await asyncio.shield(each.task)  # Other requests may wait for the same call.
         return {topic: found[topic] for topic in topics}
+
+    def missing(self, topics: Sequence[str]) -> list[str]:
+        now = time.time()
+        return [topic for topic in topics if topic not in self._known or now >= self._known[topic][1]]
 
     def discard(self, grants: Mapping[str, str]) -> None:
         for topic, grant in grants.items():

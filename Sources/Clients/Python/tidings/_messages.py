@@ -10,7 +10,13 @@ from typing import Any
 
 import httpx
 
+from ._errors import TidingsError
+from ._transport import refusals_of
+
 CLOSED = "tidings.closed"
+CLEARED = "tidings.cleared"
+STALE = "tidings.stale"
+MESSAGE_OVERHEAD = 512  # bytes of memory that a message takes besides its topic and data
 REVERTED = "tidings.reverted"
 NOTES = re.compile(r"~(?!db-)[a-z]")  # The rest of a cursor, from its first word on, is only for the node.
 DIGITS = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"  # of a packed cursor
@@ -39,6 +45,15 @@ class Message:
     """Trace context, CloudEvents attributes, user properties of MQTT. A name that is repeated has a list."""
     response_topic: str | None = None
     correlation_data: bytes | None = None
+    retain: bool = False
+    """Whether this message has set the current value of its topic."""
+    ttl: float | None = dataclasses.field(default=None, compare=False)
+    """The seconds that were left of its time to live when it arrived."""
+
+    @property
+    def _size(self) -> int:
+        data = self.data if isinstance(self.data, (str, bytes)) else json.dumps(self.data)
+        return len(data) + len(self.topic) + MESSAGE_OVERHEAD
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -67,6 +82,15 @@ class Page:
     size: int
     origins: dict[int, tuple[int, int]]
     """The position at which a shard has split from another one, by its number."""
+    is_live: bool
+    """Whether the response reaches the end of the log."""
+    is_stale: bool
+    """Whether a current value has changed in a way that no message shows."""
+    start: list[Message | Gap]
+    """What the added filters begin with."""
+    has_started: bool
+    """Whether that start is complete."""
+    refusals: dict[str, TidingsError]
 
 
 class Snapshot:
@@ -112,15 +136,27 @@ def decode_page(response: httpx.Response) -> Page:
     is_empty = response.status_code == 204
     page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if is_empty else decode_json(response)
     parse_cursor(page["cursor"])
-    gap = page.get("gap")
+    events = [event for event in page["events"] if event.get("type") != STALE]
+    start = page.get("start", {})
+    start_gap = _decode_gap(start)
     return Page(
-        [decode_message(event, "") for event in page["events"]],
-        page["cursor"],
-        Gap(gap["reason"], gap.get("skipped"), "", tuple(gap["topics"])) if gap else None,
-        page.get("closed", False),
-        len(response.content),
-        {int(shard): parse_position(origin) for shard, origin in page.get("origins", {}).items()},
+        messages=[decode_message(event, "") for event in events],
+        cursor=page["cursor"],
+        gap=_decode_gap(page),
+        is_closed=page.get("closed", False),
+        size=len(response.content),
+        origins={int(shard): parse_position(origin) for shard, origin in page.get("origins", {}).items()},
+        is_live=is_empty or page.get("live", False),
+        is_stale=len(events) < len(page["events"]),
+        start=[*([start_gap] if start_gap else []), *(decode_message(event, "") for event in start.get("events", ()))],
+        has_started=page.get("started", False),
+        refusals=refusals_of(str(response.url.join("/")).rstrip("/"), page) if "refused" in page else {},
     )
+
+
+def _decode_gap(document: dict[str, Any]) -> Gap | None:
+    gap = document.get("gap")
+    return Gap(gap["reason"], gap.get("skipped"), "", tuple(gap["topics"])) if gap else None
 
 
 def with_cursors(
@@ -175,7 +211,13 @@ def decode_message(event: dict[str, Any], cursor: str) -> Message:
         properties=event.get("properties", {}),
         response_topic=event.get("responseTopic"),
         correlation_data=correlation_data,
+        retain=event.get("retain", False),
+        ttl=parse_ttl(event.get("ttl")),
     )
+
+
+def parse_ttl(text: str | None) -> float | None:
+    return None if text is None else int(text.removesuffix("ms")) / 1000
 
 
 def parse_position(position: str) -> tuple[int, int]:
@@ -211,17 +253,3 @@ def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:
 
 def format_cursor(cluster: str, offsets: dict[int, int]) -> str:
     return "~".join(["v1", cluster, *(f"{shard}.{offset}" for shard, offset in sorted(offsets.items()))])
-
-
-def matches(filter: str, topic: str) -> bool:
-    """`+` matches one level, and `#` all remaining ones. At the first level, neither matches a topic that begins with `$`."""
-    if topic.startswith("$") and filter.startswith(("+", "#")):
-        return False
-    wanted = filter.split("/")
-    levels = topic.split("/")
-    for index, level in enumerate(wanted):
-        if level == "#":
-            return True
-        if index >= len(levels) or level not in ("+", levels[index]):
-            return False
-    return len(wanted) == len(levels)

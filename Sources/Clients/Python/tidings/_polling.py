@@ -6,10 +6,17 @@ refusal or the end of a topic. So only the plain case is shared, and nobody wait
 
 import asyncio
 import collections
+import copy
 import math
-from typing import Any
+import weakref
+from collections.abc import Callable
+from typing import Any, Literal
 
-from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError
+import httpx
+
+from ._callbacks import tell
+from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError, TidingsError
+from ._filters import matches
 from ._messages import (
     CLOSED,
     Gap,
@@ -17,13 +24,12 @@ from ._messages import (
     Page,
     decode_page,
     format_cursor,
-    matches,
     parse_cursor,
     parse_position,
     split_notes,
     with_cursors,
 )
-from ._transport import SharedGrantError, Transport
+from ._transport import MissingGrantsError, Transport
 
 WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
 MAX_FILTERS = 1_024  # in one request; this is the limit of a node
@@ -33,12 +39,29 @@ JOIN_DELAY = (
     0.05  # seconds for which new members are collected, because a long-poll that is interrupted costs its connection
 )
 
+ConnectionState = Literal["connecting", "catching-up", "live", "closed"]
+OnConnectionState = Callable[[ConnectionState], object]
+
+
+class Connection:
+    """The connection state of one subscription or state."""
+
+    def __init__(self, listener: OnConnectionState | None) -> None:
+        self.state: ConnectionState = "connecting"
+        self._listener = listener
+
+    def set(self, state: ConnectionState) -> None:
+        if self.state not in (state, "closed"):
+            self.state = state
+            tell("on_connection_state", self._listener, state)
+
 
 class Inbox:
     """What a subscription has received and not yet returned, and where it continues."""
 
-    def __init__(self, filters: list[str], newest: bool) -> None:
+    def __init__(self, filters: list[str], newest: bool, connection: Connection) -> None:
         self.filters = filters
+        self.connection = connection
         self.newest = newest
         self.items: collections.deque[Message | Gap] = collections.deque()
         self.end = ""
@@ -60,28 +83,36 @@ class Poller:
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
         self.max_filters = MAX_FILTERS
+        self.connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._polls: list[SharedPoll] = []
 
-    async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
+    def close(self) -> None:
+        for connection in list(self.connections):
+            connection.set("closed")
+
+    async def request(
+        self, filters: list[str], parameters: dict[str, object], connection: Connection, has_started: bool
+    ) -> Page:
+        """With `skipRefused`, a refusal names all filters that are refused, also if there are very many."""
+
+        def decode(response: httpx.Response) -> Page:
+            page = decode_page(response)
+            if page.refusals:  # The cursor must not pass their messages before they have had a second chance.
+                raise _all_of(page.refusals)
+            return page
+
         # Without a limit, the last messages come in one page, however large.
         limit = {"limit": EVENTS_PER_POLL} if parameters.get("last") is None else {}
-        body: dict[str, object] = {"topics": filters, **limit, **parameters}
         return await self.transport.request(
-            "POST", "/v1/events", decode_page, body=body, topics=filters, forever=forever
+            "POST",
+            "/v1/events",
+            decode,
+            body={"topics": filters, "notify": ["live"], **limit, **parameters},
+            topics=filters,
+            forever=has_started,
+            waits_for_grants=not (has_started and parameters.get("skipRefused")),
+            on_failure=lambda: connection.set("connecting"),
         )
-
-    async def try_each(self, filters: list[str], forever: bool) -> dict[str, ForbiddenError]:
-        """Returns the filters that are refused. A node does not list them if very many grants are bad."""
-        refusals = {}
-        for filter in filters:
-            body = {"topics": [filter], "limit": 1}
-            try:
-                await self.transport.request(
-                    "POST", "/v1/events", decode_page, body=body, topics=[filter], renews="nothing", forever=forever
-                )
-            except ForbiddenError as error:
-                refusals[filter] = error
-        return refusals
 
     def join(self, inbox: Inbox) -> None:
         cluster, offsets = parse_cursor(inbox.end)
@@ -100,6 +131,13 @@ class Poller:
         poll.add(inbox, offsets)
 
 
+def _all_of(refusals: dict[str, TidingsError]) -> TidingsError:
+    """Returns the first refusal that is not temporary, if there is one, with all others attached."""
+    first = copy.copy(min(refusals.values(), key=lambda refusal: refusal.status or 0))
+    first._refusals = refusals
+    return first
+
+
 class SharedPoll:
     """Polls with the filters of all its members, from the lowest of their cursors, while at least one of them waits."""
 
@@ -116,6 +154,7 @@ class SharedPoll:
         self._by_filter: dict[str, list[Inbox]] = {}
         self._wildcards: list[str] = []
         self._has_changed = False
+        self._state: ConnectionState | None = None  # that all members were told
         self._waiters: dict[Inbox, asyncio.Future[None]] = {}
         self._interruption: asyncio.Future[None] | None = None
         self._task: asyncio.Task[None] | None = None
@@ -154,7 +193,7 @@ class SharedPoll:
         """The notes of one subscription could hide the gap of another. Without them, a gap only dissolves the poll."""
         return next(iter(self._members)) if len(self._members) == 1 else None
 
-    def _remove(self, inbox: Inbox) -> None:
+    def remove(self, inbox: Inbox) -> None:
         self.settle(inbox)
         self._members.pop(inbox, None)
         self._joining.pop(inbox, None)
@@ -166,7 +205,7 @@ class SharedPoll:
 
     def _dissolve(self) -> None:
         for inbox in [*self._members, *self._joining]:
-            self._remove(inbox)
+            self.remove(inbox)
 
     def _wake(self, inbox: Inbox, error: BaseException | None = None) -> None:
         waiter = self._waiters.pop(inbox, None)
@@ -187,12 +226,16 @@ class SharedPoll:
         wait = WAIT
         while self._waiters:
             self._admit()
+            if not self._members:
+                return
             try:
                 page = await self._request(wait)
-            except SharedGrantError:
+            except MissingGrantsError:
                 return self._dissolve()
             except (AuthenticationError, ForbiddenError, InvalidRequestError) as error:
-                if (only := self._only_member) and not self._joining:
+                # If the node has not listed the refused filters, the member's own request finds them.
+                is_vague = isinstance(error, ForbiddenError) and not error.topics
+                if (only := self._only_member) and not self._has_changed and not is_vague:
                     self._wake(only, error)
                 elif isinstance(
                     error, InvalidRequestError
@@ -211,11 +254,12 @@ class SharedPoll:
             return
         for inbox in list(self._members):
             if inbox.is_abandoned:
-                self._remove(inbox)
+                self.remove(inbox)
             else:
                 self.settle(inbox)
         self._members |= self._joining
         self._joining = {}
+        self._state = None
         self._offsets = {}
         self._by_filter = {}
         for inbox, offsets in self._members.items():
@@ -236,7 +280,13 @@ class SharedPoll:
             "newest": self._newest,
             "limit": EVENTS_PER_POLL,
             "wait": wait,
+            "notify": ["live"],
         }
+
+        def on_failure() -> None:
+            query["wait"] = 0  # A response without a wait shows at once that the connection is back.
+            self._tell_members("connecting")
+
         # The members must not wait behind subscriptions that are only starting. After a refusal, each of them finds out alone whether it needs new grants.
         request = transport.spawn(
             transport.request(
@@ -249,6 +299,8 @@ class SharedPoll:
                 wait=wait,
                 forever=True,
                 takes_turns=False,
+                waits_for_grants=False,
+                on_failure=on_failure,
             )
         )
         self._interruption = asyncio.get_running_loop().create_future()
@@ -261,16 +313,24 @@ class SharedPoll:
         finally:
             request.cancel()
 
+    def _tell_members(self, state: ConnectionState) -> None:
+        if state != self._state:
+            self._state = state
+            for inbox in self._members:
+                inbox.connection.set(state)
+
     def _dispatch(self, page: Page) -> None:
+        self._tell_members("live" if page.is_live else "catching-up")
         received: dict[Inbox, list[Message]] = {}
         for message in page.messages:
             filters = [message.topic, *(filter for filter in self._wildcards if matches(filter, message.topic))]
             # An unstored message has no position.
             shard, offset = parse_position(message.position) if message.position else (-1, 1)
             for inbox in {inbox for filter in filters for inbox in self._by_filter.get(filter, ())}:
-                if offset > self._members[inbox].get(shard, 0):
+                # A member can have left during the request.
+                if inbox in self._members and offset > self._members[inbox].get(shard, 0):
                     received.setdefault(inbox, []).append(message)
-        if only := self._only_member:
+        if (only := self._only_member) and not self._has_changed:
             only.notes = split_notes(page.cursor)[1]
         reached = parse_cursor(page.cursor)[1]
         new_shards = reached.keys() - self._offsets.keys()
@@ -287,7 +347,7 @@ class SharedPoll:
             if inbox.backlog >= MAX_BACKLOG or any(
                 message.type == CLOSED and message.topic in inbox.filters for message in messages
             ):
-                self._remove(inbox)
+                self.remove(inbox)
         # After a split, each member finds out alone which shards it needs.
         if page.is_closed or new_shards:
             self._dissolve()

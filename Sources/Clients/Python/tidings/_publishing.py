@@ -28,6 +28,7 @@ from ._errors import (
     TidingsError,
     UnavailableError,
 )
+from ._messages import MESSAGE_OVERHEAD
 from ._tracing import untraced
 from ._transport import LONGEST_RETRY, Credentials, Transport, is_beyond, refusal, retry_after
 
@@ -37,7 +38,6 @@ MAX_GRANT_HEADER = 6_000  # bytes of the grants of one request. Common proxies a
 MAX_PUBLISH_REQUESTS = 4  # in flight. At most half of them carry retries, which keep coming for a shard that is down
 SLOW_REQUEST = 0.1  # seconds after which a request no longer holds up the next one, because one of its shards may hang
 MAX_QUEUE_BYTES = 32 << 20
-MESSAGE_OVERHEAD = 512  # bytes of memory that a waiting message takes besides its data
 MAX_UNSTORED_WAIT = 1  # seconds after which an unstored message is dropped
 UNSTORED_PAUSE = 0.25  # seconds for which a topic sends no unstored message after one has failed
 BATCH_PATH = "/v1/publish"

@@ -15,7 +15,7 @@ from typing import Any, Literal, TypeVar
 
 import httpx
 
-from ._callbacks import NETWORK_ERRORS, failure_of
+from ._callbacks import NETWORK_ERRORS, failure_of, tell
 from ._errors import (
     AddressError,
     AuthenticationError,
@@ -38,12 +38,13 @@ LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minu
 WARN_EVERY = 60  # seconds between two warnings about retries. The retries in between are logged at the level DEBUG
 MAX_REQUESTS = 4  # reads in flight, without shared polls. The time that httpx needs for a request grows with the square of its connections
 LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, because its node or its shard may hang
+MAX_GRANT_WAIT = 1  # seconds for which running subscriptions wait for the grant of one of their filters
 OLD_POOL_LIFETIME = 5  # seconds after a sleep, in which the requests from before it have been answered or interrupted
 JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
 
 T = TypeVar("T")
 OnRetry = Callable[[TidingsError, float], object]
-Renewal = Literal["all", "token", "nothing"]  # what a request replaces after a refusal, before it tries once more
+Renewal = Literal["all", "token"]  # what a request replaces after a refusal, before it tries once more
 log = logging.getLogger("tidings")
 
 
@@ -55,8 +56,11 @@ class Credentials:
     grants: tuple[str, ...]
 
 
-class SharedGrantError(Exception):
-    """The function for grants has failed for a request of several subscriptions. Only one of them may be concerned."""
+class MissingGrantsError(Exception):
+    """The function for grants has failed or is slow for these topics, and the other topics of the request must not wait."""
+
+    def __init__(self, topics: list[str]) -> None:
+        self.topics = topics
 
 
 class Transport:
@@ -146,20 +150,37 @@ class Transport:
         wait: float = 0,
         forever: bool = False,
         takes_turns: bool = True,
+        waits_for_grants: bool = True,
+        on_failure: Callable[[], None] | None = None,
     ) -> T:
         """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
+        return await self.retry(
+            lambda url, credentials: self.attempt(url, credentials, method, path, decode, body=body, wait=wait),
+            topics,
+            renews=renews,
+            forever=forever,
+            takes_turns=takes_turns,
+            waits_for_grants=waits_for_grants,
+            on_failure=on_failure,
+        )
 
-        async def attempt(url: str, credentials: Credentials) -> T:
-            document = body
-            if body and credentials.grants:  # A header has no room for many.
-                document = {**body, "grants": credentials.grants}
-                credentials = Credentials(credentials.token, ())
-            encoded = b"" if document is None else json.dumps(document).encode()
-            return await self.send(
-                url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait
-            )
-
-        return await self.retry(attempt, topics, renews=renews, forever=forever, takes_turns=takes_turns)
+    async def attempt(
+        self,
+        url: str,
+        credentials: Credentials,
+        method: str,
+        path: str,
+        decode: Callable[[httpx.Response], T],
+        *,
+        body: Mapping[str, object] | None = None,
+        wait: float = 0,
+    ) -> T:
+        """Sends a request with a JSON body once."""
+        if body and credentials.grants:  # A header has no room for many.
+            body = {**body, "grants": credentials.grants}
+            credentials = Credentials(credentials.token, ())
+        encoded = b"" if body is None else json.dumps(body).encode()
+        return await self.send(url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait)
 
     @contextlib.asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
@@ -183,6 +204,8 @@ class Transport:
         renews: Renewal = "all",
         forever: bool = False,
         takes_turns: bool = False,
+        waits_for_grants: bool = True,
+        on_failure: Callable[[], None] | None = None,
     ) -> T:
         """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
         deadline = time.monotonic() + self.retry_for
@@ -194,18 +217,20 @@ class Transport:
             grants: dict[str, str] = {}
             url = self.url
             try:
-                grants = await self.grants(topics, "subscribe", is_shared=renews == "token")
+                grants = await (self.grants(topics, "subscribe") if waits_for_grants else self._prompt_grants(topics))
                 async with self._turn() if takes_turns else contextlib.nullcontext():
                     url = self.url  # Only now, because an earlier turn may have found that a node hangs.
                     token = await self.token()
                     return await self.run(attempt(url, Credentials(token, tuple(filter(None, grants.values())))))
             except (AuthenticationError, ForbiddenError):
-                if has_renewed or renews == "nothing" or not self.discard(token, grants if renews == "all" else {}):
+                if has_renewed or not self.discard(token, grants if renews == "all" else {}):
                     raise
                 has_renewed = True
                 continue
             except (UnavailableError, AddressError) as error:
                 failure = error
+            if on_failure:
+                on_failure()
             if not forever and is_beyond(failure, deadline):
                 raise failure
             has_renewed = False
@@ -233,6 +258,11 @@ class Transport:
     @property
     def has_grants(self) -> bool:
         return self._grants is not None
+
+    @property
+    def wakes(self) -> int:
+        """How often the machine has woken from a sleep."""
+        return self._sleep_watch.wakes
 
     def fail_over(self, failed_url: str) -> None:
         if failed_url == self.url:  # Otherwise another request has moved on already.
@@ -283,11 +313,7 @@ class Transport:
         if is_due := time.monotonic() >= self._warned_at + WARN_EVERY:
             self._warned_at = time.monotonic()
         log.log(logging.WARNING if is_due else logging.DEBUG, "%s Retrying in %.2f s.", failure, delay)
-        if self._on_retry:
-            try:
-                self._on_retry(failure, delay)
-            except Exception:  # The request may be that of many subscriptions, which must continue.
-                log.exception("The on_retry function has failed.")
+        tell("on_retry", self._on_retry, failure, delay)
 
     def delay(self, failures: int, failure: TidingsError) -> float:
         """Returns a random delay, so that clients that fail together do not retry together."""
@@ -314,20 +340,29 @@ class Transport:
         if not task.cancelled():
             task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
 
-    async def grants(self, filters: Sequence[str], action: Action, is_shared: bool = False) -> dict[str, str]:
+    async def grants(self, filters: Sequence[str], action: Action) -> dict[str, str]:
         if not self._grants or not (topics := needing_grants(filters, await self.token(), action)):
             return {}
         try:
             return await self.run(self._grants.get(topics))
         except Exception as error:
             self.check_open()
-            failure = failure_of("grants", error)
-            if is_shared:
-                self._report_retry(failure, 0)
-                raise SharedGrantError from error
             if isinstance(error, (*NETWORK_ERRORS, SharedCallError)):
-                raise failure from error
+                raise failure_of("grants", error) from error
             raise
+
+    async def _prompt_grants(self, filters: Sequence[str]) -> dict[str, str]:
+        """Raises `MissingGrantsError` where `grants` would wait for long, or fail."""
+        if not self._grants or not (topics := needing_grants(filters, await self.token(), "subscribe")):
+            return {}
+        try:
+            async with asyncio.timeout(MAX_GRANT_WAIT) as patience:
+                return await self.run(self._grants.get(topics))
+        except Exception as error:
+            self.check_open()
+            if not patience.expired():
+                self._report_retry(failure_of("grants", error), 0)
+            raise MissingGrantsError(self._grants.missing(topics)) from error
 
     async def token(self) -> str | None:
         if not isinstance(self._token, TokenCache):
@@ -389,7 +424,8 @@ class Transport:
             raise error from cause
         try:
             is_already_gone = method == "DELETE" and response.status_code in (404, 410) and _is_problem(response)
-            if not (response.is_success or is_already_gone):
+            has_no_value = response.status_code == 404 and "Tidings-Head" in response.headers
+            if not (response.is_success or is_already_gone or has_no_value):
                 raise _error(url, path, response)
             result = decode(response)
         except (ValueError, LookupError, TypeError, AttributeError) as cause:
@@ -478,4 +514,13 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], header
     else:
         error = _not_a_node(url, status)
     error.status = status
+    error._refusals = refusals_of(url, problem)
     return error
+
+
+def refusals_of(url: str, document: Mapping[str, Any]) -> dict[str, TidingsError]:
+    """Returns the error of each filter that a node has skipped."""
+    return {
+        each["topic"]: refusal(url, "/v1/events", each["status"], each | {"topics": [each["topic"]]})
+        for each in document.get("refused", ())
+    }

@@ -1,6 +1,7 @@
 """Runs the commands of ../README.md with the Python library."""
 
 import asyncio
+import contextlib
 import json
 import logging
 import ssl
@@ -10,15 +11,16 @@ import urllib.request
 
 import tidings
 
-clients, subscriptions, notes, newest_items, sources, waits = {}, {}, {}, {}, {}, {}
+clients, subscriptions, notes, newest_items, connection_states = {}, {}, {}, {}, {}
+copies, copiers = {}, {}
 workers, calls = {}, {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
 async def features():
     return (
-        "catch-up addresses own-ca retry-reports message-cursors newest grants partial-refusal changing-filters signing "
-        "consumers load moderation workers queue cancel"
+        "catch-up addresses own-ca retry-reports message-cursors newest grants partial-refusal signing "
+        "consumers load moderation workers queue cancel members rooms values state connection-state"
     ).split()
 
 
@@ -90,11 +92,67 @@ async def close(client):
     await clients[client].aclose()
 
 
+async def get(client, topic):
+    current = await clients[client].get(topic)
+    return {"version": current.version, "value": current.message and describe(current.message)}
+
+
+async def set(client, **message):
+    return await result_of(clients[client].set(**arguments_of(**message)))
+
+
+async def clear(client, topic, ifMatch=None):
+    return await result_of(clients[client].clear(topic, if_match=ifMatch))
+
+
+async def state(name, client, filter, maxBytes=None, expectsJson=False):
+    async def copy_changes():
+        with contextlib.suppress(tidings.TidingsError):  # `values` reports it.
+            async for change in subscriptions[name].changes():
+                if change.message:
+                    copies[name][change.topic] = type(change.error).__name__ if change.error else change.value
+                else:
+                    del copies[name][change.topic]
+
+    options = {"max_bytes": maxBytes} if maxBytes else {}
+    subscriptions[name] = await clients[client].state(filter, decode=dict if expectsJson else None, **options)
+    copies[name] = {}
+    copiers[name] = asyncio.create_task(copy_changes())
+
+
+async def values(name):
+    state = subscriptions[name]
+    if state.error:
+        raise state.error
+    errors = {topic: type(error).__name__ for topic, error in state.errors.items()}
+    return {"complete": state.is_complete, "values": dict(state) | errors, "copy": copies[name]}
+
+
 async def subscribe(name, client, filters, continues=False, changes=False, **start):
-    notes[name] = []
-    sources[name] = clients[client], filters
-    on_refused = (lambda filter, _: notes[name].append(filter)) if continues else None
-    subscriptions[name] = await clients[client].subscribe(filters, on_refused=on_refused, **start)
+    notes[name], connection_states[name] = [], ["connecting"]
+    subscriptions[name] = await clients[client].subscribe(
+        filters,
+        on_refused=(lambda filter, _: notes[name].append(filter)) if continues else None,
+        on_connection_state=connection_states[name].append,
+        **start,
+    )
+
+
+async def add(name, filter, **start):
+    return await subscriptions[name].add(filter, **start)
+
+
+async def remove(name, filter):
+    subscriptions[name].remove(filter)
+
+
+async def connectionStates(name):
+    return connection_states[name]
+
+
+async def queryMembers(client, topic):
+    presence = await clients[client].members(topic)
+    return {"count": presence.count, "members": [{"id": each.id, "data": each.data} for each in presence.members]}
 
 
 def describe(item):
@@ -118,35 +176,12 @@ def describe(item):
     return fields
 
 
-async def setFilters(name, filters):
-    """An application changes its filters with a new subscription, while it reads nothing from the old one."""
-    client, old = sources[name]
-    sources[name] = client, filters
-    if name in waits:
-        waits[name].cancel()
-    added = [filter for filter in filters if filter not in old]
-    starting = asyncio.create_task(client.subscribe(filters, cursor=subscriptions[name].cursor, added=added))
-    subscriptions[name] = starting
-    subscriptions[name] = await starting
-    return subscriptions[name].cursor
-
-
 async def take(name, count):
-    async def read():
-        while len(items) < count and (item := await anext(subscriptions[name], None)):
-            items.append(describe(item))
-            newest_items[name] = item
-
     items = []
-    while True:
-        if isinstance(subscriptions[name], asyncio.Task):
-            await asyncio.wait([subscriptions[name]])
-            continue
-        reading = waits[name] = asyncio.create_task(read())
-        await asyncio.wait([reading])
-        if not reading.cancelled():
-            reading.result()
-            return items
+    while len(items) < count and (item := await anext(subscriptions[name], None)):
+        items.append(describe(item))
+        newest_items[name] = item
+    return items
 
 
 async def cursor(name):
@@ -154,7 +189,8 @@ async def cursor(name):
 
 
 async def unsubscribe(name):
-    del subscriptions[name]
+    if isinstance(ended := subscriptions.pop(name), tidings.AsyncState):
+        await ended.aclose()
 
 
 async def acknowledge(name):
@@ -231,9 +267,8 @@ async def reply_for(work):
     try:
         return {"value": await work}
     except tidings.TidingsError as error:
-        return {
-            "error": {"kind": type(error).__name__, "message": str(error), "outcome": error.outcome, "key": error.key}
-        }
+        kind = "Cancelled" if isinstance(error, tidings.RemovedError) else type(error).__name__
+        return {"error": {"kind": kind, "message": str(error), "outcome": error.outcome, "key": error.key}}
 
 
 async def run(id, op, **arguments):
