@@ -211,7 +211,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             self.assertCountEqual([item["topic"] for item in subscription.take(2)], [kept, good])
 
             subscription.call("remove", filter=hanging)
-            self.fails("Cancelled", "", lambda: never.result(PATIENCE))
+            self.fails("Cancelled", "^", lambda: never.result(PATIENCE))
             is_done.set()
             late.result(PATIENCE)
             self.assertEqual(subscription.take(1)[0]["topic"], failing)
