@@ -29,7 +29,7 @@ def test_commands(path):
     assert document.groups or not any(block.kind == "console" for block in document.blocks)
 
 
-@pytest.mark.parametrize("module", ["Raft", "Journal", "WAL", "Shard", "Replica"])
+@pytest.mark.parametrize("module", ["Raft", "Journal", "WAL", "Shard", "Replica", "Routing"])
 def test_invariants(module):
     """Each invariant of a module that protects data names an assertion or a test that exists"""
     [readme] = ROOT.glob(f"Sources/*/{module}/README.md")
