@@ -4,6 +4,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import datetime
+import gc
 import http.client
 import http.server
 import os
@@ -61,6 +62,30 @@ class PublishingTests(ClientTest):
         message = next(self.subscribe("options", since=datetime.datetime.now() - datetime.timedelta(minutes=5)))
         self.assertEqual(message.content_type, "text/xml")
         self.assertLess(abs(message.time.timestamp() - time.time()), 300)
+
+    def test_enqueue(self):
+        """Python: `enqueue` takes the data as it is during the call, and logs a failure that nobody reads"""
+        data = {}
+        calls = [self.client.enqueue("enqueued", data.update(number=number) or data) for number in range(20)]
+        self.client.enqueue("enqueued", "too late", if_match="0")
+        self.client.publish("enqueued", "end")
+        self.assertTrue(all(call.result(PATIENCE).position for call in calls))
+        self.assertEqual(self.stored("enqueued"), [*({"number": number} for number in range(20)), "end"])
+        until(lambda: gc.collect() >= 0 and self.retries.records, PATIENCE, "the report")
+        self.assertRegex(self.retries.records[0].getMessage(), "nobody has read its result.*If-Match")
+
+    def test_waiting_for_room(self):
+        """Python: when the queue is full, `enqueue` fails, and `publish` waits in the order of its calls"""
+
+        async def run():
+            async with tidings.AsyncClient(self.node.url) as client:
+                first, second = (client.enqueue("room", "x" * 2_000) for _ in range(2))
+                await asyncio.gather(first, *(client.publish("room", number) for number in range(20)))
+                self.assertIsInstance(second.exception(), tidings.QueueFullError)
+
+        with unittest.mock.patch("tidings._publishing.MAX_QUEUE_BYTES", 3_000):
+            asyncio.run(run())
+        self.assertEqual(self.stored("room")[1:], list(range(20)))
 
     def test_outcome(self):
         """Python: a publish that gives up says whether the message may be stored, and has the key to repeat it"""
@@ -143,6 +168,46 @@ class SubscribingTests(ClientTest):
         for index, cursor in enumerate([start, *(item.cursor for item in items)]):
             rest = take(self.subscribe("resume/#", cursor=cursor), 13 - index)
             self.assertCountEqual(data(rest), [*data(items[index:]), "end"])
+
+    def test_add_from_another_thread(self):
+        """Python: a thread that waits for an item gets that of a filter which another thread adds, and none of a removed one"""
+        subscription = self.subscribe([])
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            waiting = pool.submit(next, subscription)
+            subscription.add("threads/1")
+            self.client.publish("threads/1", "first")
+            self.assertEqual(waiting.result().data, "first")
+        self.client.publish("threads/2", "removed")
+        subscription.add("threads/2", last=1)
+        subscription.remove("threads/2")
+        self.client.publish("threads/1", "second")
+        self.assertEqual((next(subscription).data, subscription.filters), ("second", ["threads/1"]))
+
+    def test_add_long_before_reading(self):
+        """Python: an added filter loses nothing, also if more waits for it than a node sends to a filter that joins"""
+        subscription = self.subscribe("patient/kept")
+        subscription.add("patient/added")
+        texts = [str(number) * 600_000 for number in range(8)]
+        for text in texts:
+            self.client.publish("patient/added", text)
+        self.assertEqual([getattr(item, "data", item) == text for text, item in zip(texts, subscription)], [True] * 8)
+        self.client.publish("patient/added", "live")
+        self.assertEqual(next(subscription).data, "live")
+
+    def test_slow_reader_of_changes(self):
+        """Python: a reader of a state gets only the newest change of a topic, and none of a value that has come and gone"""
+        self.client.set("slow/kept", 1)
+        with self.client.state("slow/+") as state:
+            changes = state.changes()
+            self.assertEqual(next(changes).value, 1)
+            self.client.set("slow/brief", 1)
+            until(lambda: "slow/brief" in state, PATIENCE, "the value")
+            self.client.clear("slow/brief")
+            self.client.set("slow/kept", 2)
+            self.client.set("slow/kept", 3)
+            until(lambda: state == {"slow/kept": 3}, PATIENCE, "the newest value")
+        self.assertEqual([(change.topic, change.value) for change in changes], [("slow/kept", 3)])
+        self.assertEqual((state.is_complete, state.connection_state), (False, "closed"))
 
     def test_lost_responses(self):
         """Python: a subscription receives each message once although responses are lost"""
