@@ -31,6 +31,9 @@ type Config struct {
 	// Token returns the token to sign in with. If it is nil, the client is anonymous.
 	Token TokenFunc
 
+	// Grants returns the user's grants for topics that the token does not allow. A backend needs none.
+	Grants GrantFunc
+
 	// RetryFor is how long a request is retried: one minute by default, and at most nine. A subscription or a worker
 	// that has started is retried without a limit.
 	RetryFor time.Duration
@@ -48,7 +51,9 @@ type Client struct {
 	nodes         []string
 	http          http.Client
 	ownsTransport bool
-	tokens        *tokenCache
+	tokens        *credentialCache
+	grants        *credentialCache
+	publisher     *publisher
 	retryFor      time.Duration
 	log           *slog.Logger
 
@@ -86,13 +91,15 @@ func NewClient(config Config) (*Client, error) {
 	c.http.Timeout = 0
 	c.http.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	c.life, c.end = context.WithCancelCause(context.Background())
-	c.tokens = &tokenCache{fetch: config.Token, life: c.life}
+	c.tokens, c.grants = newTokenCache(c.life, config.Token), newGrantCache(c.life, config.Grants)
+	c.publisher = newPublisher(c)
 	return c, nil
 }
 
 // Close ends the client's subscriptions and closes its connections. Calls that are in progress, and later ones, fail
-// with [ErrClosed]. To let running jobs finish, stop your workers first.
+// with [ErrClosed]. So wait for the results of [Client.PublishAsync], and stop your workers, first.
 func (c *Client) Close() {
+	c.publisher.close()
 	c.mu.Lock()
 	c.end(ErrClosed)
 	c.mu.Unlock()

@@ -30,6 +30,11 @@ var (
 	// ErrConflict means that the topic has changed since [PublishOptions.IfMatch], or that the consumer exists with
 	// other filters.
 	ErrConflict = errors.New("tidings: conflict")
+	// ErrNotSent means that a message was not published, because the client was closed, or because an earlier message of
+	// its topic has an unknown outcome and could otherwise be stored after it.
+	ErrNotSent = errors.New("tidings: not sent")
+	// ErrQueueFull means that a message was not published, because 32 MiB of messages are waiting to be sent.
+	ErrQueueFull = errors.New("tidings: queue is full")
 	// ErrClosed means that your program has closed the client or the subscription.
 	ErrClosed = errors.New("tidings: closed")
 )
@@ -69,6 +74,12 @@ func (e *Error) Unwrap() []error {
 func errorf(kind error, format string, args ...any) *Error {
 	err := fmt.Errorf(format, args...)
 	return &Error{Kind: kind, Detail: err.Error(), cause: errors.Unwrap(err)}
+}
+
+// isNotFound reports whether a node has said that something does not exist. Another server's 404 is an ErrAddress.
+func isNotFound(err error) bool {
+	var failure *Error
+	return errors.As(err, &failure) && failure.Kind == ErrInvalidRequest && failure.Status == http.StatusNotFound
 }
 
 func notANode(node string) *Error {

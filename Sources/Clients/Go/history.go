@@ -50,7 +50,7 @@ func (c *Client) History(ctx context.Context, topic string, options *HistoryOpti
 }
 
 func (c *Client) historyPage(ctx context.Context, query url.Values) (messages []*Message, before string, err error) {
-	err = c.do(ctx, request{path: "/v1/history?" + encodeQuery(query)}, func(res *response) error {
+	err = c.do(ctx, request{path: "/v1/history?" + encodeQuery(query), topics: query["topic"]}, func(res *response) error {
 		var page struct {
 			Events []envelope
 			Before string

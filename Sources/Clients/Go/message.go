@@ -75,7 +75,7 @@ type envelope struct {
 	Data             json.RawMessage
 	Bytes            []byte `json:"data_base64"`
 	ContentType      string `json:"datacontenttype"`
-	Properties       map[string]propertyValues
+	Properties       map[string]oneOrMany
 	CorrelationData  *string
 	CorrelationBytes []byte `json:"correlationData_base64"`
 }
@@ -109,12 +109,12 @@ func (e *envelope) message() (*Message, error) {
 	return m, nil
 }
 
-// propertyValues is one string in JSON, or a list if the publisher has repeated the name.
-type propertyValues []string
+// oneOrMany is a string or a list of strings in JSON.
+type oneOrMany []string
 
-func (p *propertyValues) UnmarshalJSON(data []byte) error {
+func (p *oneOrMany) UnmarshalJSON(data []byte) error {
 	if data[0] == '"' {
-		*p = make(propertyValues, 1)
+		*p = make(oneOrMany, 1)
 		return json.Unmarshal(data, &(*p)[0])
 	}
 	return json.Unmarshal(data, (*[]string)(p))

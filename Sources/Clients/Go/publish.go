@@ -5,9 +5,8 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/http"
+	"sync/atomic"
 	"time"
 	"unicode/utf8"
 )
@@ -29,7 +28,8 @@ type PublishOptions struct {
 	IfMatch string
 	// Close makes the message the last one of its topic. Without data and a type, it only closes the topic.
 	Close bool
-	// Unstored sends the message only to those who are subscribed now.
+	// Unstored sends the message only to those who are subscribed now. It is never retried, and is dropped if it cannot
+	// be sent within a second: see [Receipt.Dropped].
 	Unstored bool
 	// Properties reach the subscribers on every transport, such as "traceparent".
 	Properties map[string][]string
@@ -39,7 +39,7 @@ type PublishOptions struct {
 	CorrelationData []byte
 }
 
-// A Receipt confirms that a message is on disk. That of an unstored message is empty.
+// A Receipt confirms that a message is on disk. That of an unstored message has no position.
 type Receipt struct {
 	// Position identifies the message within its cluster, for example for [PublishOptions.IfMatch].
 	Position string
@@ -48,57 +48,99 @@ type Receipt struct {
 	// Duplicate is true if an earlier request with the same key has stored the message. That can be an earlier attempt
 	// of the same call.
 	Duplicate bool
+	// Dropped is true if an unstored message was not sent, or not confirmed, for example at a rate limit.
+	Dropped bool
 }
 
-// PublishJSON publishes the JSON encoding of a value, like [Client.Publish].
-func (c *Client) PublishJSON(ctx context.Context, topic string, value any, options *PublishOptions) (Receipt, error) {
-	data, err := encode(&value)
-	if err != nil {
-		return Receipt{}, err
+// A PublishResult is the outcome of [Client.PublishAsync]. It is safe for concurrent use.
+type PublishResult struct {
+	done      chan struct{}
+	receipt   Receipt
+	err       error
+	isWatched atomic.Bool
+}
+
+// Done returns a channel that is closed when the message has its outcome.
+func (r *PublishResult) Done() <-chan struct{} {
+	r.isWatched.Store(true)
+	return r.done
+}
+
+// Wait returns the outcome, like [Client.Publish]. If ctx ends first, Wait returns its error, and the publish continues.
+func (r *PublishResult) Wait(ctx context.Context) (Receipt, error) {
+	select {
+	case <-r.Done():
+	case <-ctx.Done():
+		if !isClosed(r.done) {
+			return Receipt{}, ctx.Err()
+		}
 	}
-	o := orZero(options)
-	o.ContentType = cmp.Or(o.ContentType, "application/json")
-	return c.Publish(ctx, topic, data, &o)
+	return r.receipt, r.err
 }
 
 // Publish publishes a message, and returns when it is on disk. All attempts use one idempotency key, so the message is
 // stored once. After an error, [Error.MaybeStored] says whether it may be stored anyway. The options may be nil.
+//
+// Concurrent calls share requests. If 32 MiB of messages are waiting to be sent, Publish waits for room.
 func (c *Client) Publish(ctx context.Context, topic string, data []byte, options *PublishOptions) (Receipt, error) {
-	o := orZero(options)
-	if !utf8.ValidString(topic) {
-		return Receipt{}, errorf(ErrInvalidRequest, "The topic %q is not UTF-8.", topic) // JSON would name another topic.
-	}
-	if o.Key == "" {
+	return c.enqueue(ctx, topic, rawPayload(data), orZero(options), true).Wait(context.Background())
+}
+
+// PublishJSON publishes the JSON encoding of a value, like [Client.Publish].
+func (c *Client) PublishJSON(ctx context.Context, topic string, value any, options *PublishOptions) (Receipt, error) {
+	return c.enqueue(ctx, topic, jsonPayload(value), orZero(options), true).Wait(context.Background())
+}
+
+// PublishAsync copies a message into the client's queue, and returns at once. The messages of one topic are stored in
+// the order of the calls, whether or not you wait for their results. If the queue is full, the result is [ErrQueueFull].
+//
+// When ctx ends, a message that has not been sent yet is withdrawn. So in an HTTP handler that does not wait, pass
+// [context.WithoutCancel]. A failure for which nobody is waiting goes to [Config.Logger].
+func (c *Client) PublishAsync(ctx context.Context, topic string, data []byte, options *PublishOptions) *PublishResult {
+	return c.enqueue(ctx, topic, rawPayload(data), orZero(options), false)
+}
+
+// PublishJSONAsync queues the JSON encoding of a value, like [Client.PublishAsync].
+func (c *Client) PublishJSONAsync(ctx context.Context, topic string, value any, options *PublishOptions) *PublishResult {
+	return c.enqueue(ctx, topic, jsonPayload(value), orZero(options), false)
+}
+
+type payload struct {
+	data        []byte
+	contentType string // unless the options have one
+	err         error
+}
+
+func rawPayload(data []byte) payload { return payload{data: data} }
+
+func jsonPayload(value any) payload {
+	data, err := encode(&value)
+	return payload{data, "application/json", err}
+}
+
+func (c *Client) enqueue(ctx context.Context, topic string, p payload, o PublishOptions, waits bool) *PublishResult {
+	if o.ContentType = cmp.Or(o.ContentType, p.contentType); o.Key == "" {
 		o.Key = rand.Text()
 	}
-
-	var receipt Receipt
-	err := c.do(ctx, request{path: "/v1/publish", body: newPublication(topic, data, o)}, func(res *response) error {
-		var answer struct {
-			Results []struct {
-				Receipt
-				Error *problem
-			}
-		}
-		if err := res.decode(&answer); err != nil {
-			return err
-		}
-		if len(answer.Results) != 1 {
-			return notANode(res.node)
-		}
-		if p := answer.Results[0].Error; p != nil {
-			return p.asError(p.Status, res.node)
-		}
-		receipt = answer.Results[0].Receipt
-		return nil
-	})
-	if failure := (*Error)(nil); errors.As(err, &failure) {
-		failure.Key = o.Key
-		if failure.Kind == ErrConflict && failure.Status == http.StatusConflict {
-			failure.Kind = ErrTopicClosed
-		}
+	m := &outgoing{
+		ctx: ctx, result: &PublishResult{done: make(chan struct{})}, topic: topic, key: o.Key, unstored: o.Unstored,
+		began: time.Now(),
 	}
-	return receipt, err
+	m.result.isWatched.Store(waits)
+	err := p.err
+	if !utf8.ValidString(topic) {
+		err = errorf(ErrInvalidRequest, "The topic %q is not UTF-8.", topic) // JSON would name another topic.
+	} else if err == nil {
+		m.event, err = encode(newPublication(topic, p.data, o))
+	}
+	if err != nil {
+		c.publisher.update(func() { c.publisher.report(m, Receipt{}, explain(err, "")) })
+		return m.result
+	}
+	// Properties and escapes can make the event much larger than its payload.
+	m.cost = max(len(p.data)+len(topic)+messageOverhead, len(m.event))
+	c.publisher.add(m, waits)
+	return m.result
 }
 
 // A publication has the topic in the request's body, because a proxy may change "." and "//" in a path.

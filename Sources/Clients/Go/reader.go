@@ -34,6 +34,7 @@ type query struct {
 	Consumer string   `json:"consumer,omitempty"`
 	Ack      string   `json:"ack,omitempty"`
 	Limit    int      `json:"limit,omitempty"`
+	Grants   []string `json:"grants,omitempty"`
 }
 
 func (q query) withFilters(filters []string) query {
@@ -93,7 +94,7 @@ func (r *reader) run(ctx context.Context) error {
 func (r *reader) connect(ctx context.Context, forever bool) error {
 	q := r.query
 	q.Format = "json"
-	req := request{path: "/v1/events", body: q, accept: eventStream, silence: streamTimeout, forever: forever}
+	req := request{path: "/v1/events", body: q, topics: q.Topics, accept: eventStream, silence: streamTimeout, forever: forever}
 	req.grows = r.isChange && len(q.Added) > 0
 	if !r.caughtUp {
 		req.accept += "; catch-up=gzip"

@@ -33,9 +33,11 @@ var errSilent = errors.New("the connection has gone silent")
 
 // A request is always safe to repeat.
 type request struct {
+	method  string        // by default POST with a body, and GET without one
 	path    string        // with the query
+	topics  []string      // whose grants for reading it needs
 	suffix  func() string // returns an end of the query that differs in each attempt
-	body    any           // sent as JSON with POST; without it, the method is GET
+	body    any           // sent as JSON
 	accept  string        // JSON by default
 	silence time.Duration // after which the node counts as failed; requestTimeout by default
 	forever bool          // retry beyond RetryFor
@@ -45,35 +47,29 @@ type request struct {
 // do sends a request until it succeeds, or until it is clear that it cannot. It passes a successful response to read,
 // which must close it. An error of read is handled like one of the request.
 func (c *Client) do(ctx context.Context, r request, read func(*response) error) error {
-	body, err := encode(r.body)
-	if err != nil {
-		return err
-	}
 	ctx, cancel := both(ctx, c.life)
 	defer cancel()
 
 	var (
-		began       = time.Now()
-		failures    int
-		atLimit     int
-		wrongNodes  = map[string]bool{}
-		renewed     bool
-		maybeStored bool
-		last        = &Error{Detail: "The request was not sent."}
+		began      = time.Now()
+		failures   int
+		atLimit    int
+		wrongNodes = map[string]bool{}
+		renewed    bool
+		last       = &Error{Detail: "The request was not sent."}
 	)
 	for ctx.Err() == nil {
 		node := c.nodes[c.current.Load()]
-		token, err := c.tokens.get(ctx)
+		proof, err := c.prove(ctx, r.topics)
 		if err == nil {
-			err = c.attempt(ctx, node, token, r, body, read)
+			err = c.attempt(ctx, node, proof, r, read)
 		}
 		if err == nil {
 			c.reachedNode.Store(true)
 			return nil
 		}
 		failure := explain(err, node)
-		maybeStored = maybeStored || failure.MaybeStored
-		failure.MaybeStored = maybeStored
+		failure.MaybeStored = false // No message is published here.
 		if ctx.Err() != nil {
 			if failures == 0 {
 				last = failure
@@ -85,7 +81,7 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 
 		switch failure.Kind {
 		case ErrAuthentication, ErrForbidden:
-			if renewed || !c.tokens.discard(token) {
+			if renewed || failure.Status == 0 || !c.renew(proof) {
 				return failure
 			}
 			renewed = true // A new token may allow more.
@@ -119,12 +115,8 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 			delay = min(delay, max(left, 0))
 		}
 		c.pause(ctx, delay, failure)
-		// The wall clock also counts the time for which this machine was suspended.
-		if !r.forever && maybeStored && time.Since(began.Round(0)) > longestRetry+requestTimeout {
-			return c.giveUp(failure)
-		}
 	}
-	last.Kind, last.MaybeStored = ctx.Err(), maybeStored
+	last.Kind = ctx.Err()
 	if errors.Is(context.Cause(ctx), ErrClosed) {
 		last.Kind, last.cause = ErrClosed, nil
 	}
@@ -136,7 +128,7 @@ func (c *Client) call(ctx context.Context, r request, answer any) error {
 	return c.do(ctx, r, func(res *response) error { return res.decode(answer) })
 }
 
-func (c *Client) giveUp(failure *Error) error {
+func (c *Client) giveUp(failure *Error) *Error {
 	failure.Kind = ErrUnavailable
 	failure.Detail += " Gave up after " + c.retryFor.String() + ". Check the address and the cluster, and try again."
 	return failure
@@ -160,8 +152,12 @@ func (c *Client) backoff(failures int, retryAfter time.Duration) time.Duration {
 
 // pause reports a failure, and waits until the next attempt is due.
 func (c *Client) pause(ctx context.Context, delay time.Duration, failure error) {
-	c.log.WarnContext(ctx, "tidings: retrying", "delay", delay.Round(time.Millisecond), "error", failure)
+	c.reportRetry(ctx, delay, failure)
 	sleep(ctx, delay)
+}
+
+func (c *Client) reportRetry(ctx context.Context, delay time.Duration, failure error) {
+	c.log.WarnContext(ctx, "tidings: retrying", "delay", delay.Round(time.Millisecond), "error", failure)
 }
 
 func sleep(ctx context.Context, d time.Duration) {
@@ -171,7 +167,17 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-func (c *Client) attempt(ctx context.Context, node, token string, r request, body []byte, read func(*response) error) error {
+func (c *Client) attempt(ctx context.Context, node string, p proof, r request, read func(*response) error) error {
+	grants := p.grantValues()
+	if q, isQuery := r.body.(query); isQuery {
+		q.Grants, grants = grants, nil // A header has no room for many.
+		r.body = q
+	}
+	body, err := encode(r.body)
+	if err != nil {
+		return err
+	}
+
 	// A stream outlives the context of the call that opens it.
 	exchange, cancel := context.WithCancelCause(context.WithoutCancel(ctx))
 	defer context.AfterFunc(ctx, func() { cancel(ctx.Err()) })()
@@ -183,15 +189,18 @@ func (c *Client) attempt(ctx context.Context, node, token string, r request, bod
 	if r.suffix != nil {
 		r.path += r.suffix()
 	}
-	req, err := http.NewRequestWithContext(exchange, method, node+r.path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(exchange, cmp.Or(r.method, method), node+r.path, bytes.NewReader(body))
 	if err != nil {
 		cancel(nil)
 		return errorf(ErrInvalidRequest, "Cannot build the request: %w.", err)
 	}
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Accept", cmp.Or(r.accept, "application/json"))
-	if token != "" {
-		req.Header.Set("Authorization", "Bearer "+token)
+	if p.token.value != "" {
+		req.Header.Set("Authorization", "Bearer "+p.token.value)
+	}
+	if len(grants) > 0 {
+		req.Header.Set("Tidings-Grant", strings.Join(grants, ","))
 	}
 
 	res := &response{node: node, silence: cmp.Or(r.silence, requestTimeout), ctx: exchange, cancel: cancel}
@@ -309,10 +318,16 @@ func encodeQuery(query url.Values) string {
 	return strings.ReplaceAll(query.Encode(), "+", "%20")
 }
 
+// rawJSON is a body that is encoded already.
+type rawJSON []byte
+
 // encode is json.Marshal without the escapes for HTML, which would make a payload longer. It returns nil for nil.
 func encode(value any) ([]byte, error) {
 	if value == nil {
 		return nil, nil
+	}
+	if raw, isEncoded := value.(rawJSON); isEncoded {
+		return raw, nil
 	}
 	var buffer bytes.Buffer
 	encoder := json.NewEncoder(&buffer)

@@ -80,7 +80,7 @@ func (c *Client) Subscribe(ctx context.Context, filters []string, options *Subsc
 	if o.Consumer != "" {
 		// The stream of a consumer does not say when the consumer exists. The answer to a poll does.
 		q.Consumer, q.Ack, q.Limit = o.Consumer, "explicit", 1
-		if err := c.call(ctx, request{path: "/v1/events", body: q}, &struct{}{}); err != nil {
+		if err := c.call(ctx, request{path: "/v1/events", body: q, topics: q.Topics}, &struct{}{}); err != nil {
 			return nil, err
 		}
 		q = query{Topics: q.Topics, Consumer: q.Consumer, Ack: q.Ack}

@@ -28,6 +28,11 @@ type command struct {
 	Op, Name, Client, TokenURL, CAFile, Topic, Type, Key, Hex string
 	ResponseTopic, Correlation, Since, Cursor, Consumer       string
 	Before, UpTo, Secret, User, Group, Filter, URL            string
+	GrantURL, IfMatch, Position                               string
+	Messages                                                  []command
+	Stored                                                    *bool
+	TTL, Interval                                             float64
+	Size, Index                                               int
 	URLs, Filters, Added, Subscribe, Manage                   []string
 	Text                                                      *string
 	JSON, Publish                                             any
@@ -46,8 +51,11 @@ type client struct {
 }
 
 func (c *client) Write(line []byte) (int, error) {
-	var record struct{ Error string }
+	var record struct{ Msg, Error string }
 	check(json.Unmarshal(line, &record))
+	if record.Msg == "tidings: a publish has failed" {
+		return len(line), nil
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.reported = append(c.reported, record.Error)
@@ -57,6 +65,12 @@ func (c *client) Write(line []byte) (int, error) {
 type subscription struct {
 	*tidings.Subscription
 	lastTaken string
+}
+
+// A queued call is one of the command enqueue.
+type queued struct {
+	*tidings.PublishResult
+	cancel context.CancelFunc
 }
 
 type worker struct {
@@ -72,6 +86,7 @@ var (
 		tidings.ErrUnavailable: "Unavailable", tidings.ErrLimit: "Limit", tidings.ErrAddress: "Address",
 		tidings.ErrAuthentication: "Authentication", tidings.ErrForbidden: "Forbidden", tidings.ErrConflict: "Conflict",
 		tidings.ErrInvalidRequest: "InvalidRequest", tidings.ErrPositionGone: "PositionGone", tidings.ErrTopicClosed: "TopicClosed",
+		tidings.ErrNotSent: "NotSent", tidings.ErrQueueFull: "QueueFull",
 	}
 )
 
@@ -82,15 +97,11 @@ func main() {
 		check(input.Decode(&c))
 		go func() {
 			value, err := run(c)
-			reply := object{"id": c.ID, "value": value}
-			if failure := (*tidings.Error)(nil); errors.Is(err, tidings.ErrClosed) {
-				return
-			} else if errors.As(err, &failure) {
-				outcome := map[bool]string{true: "unknown", false: "refused"}[failure.MaybeStored]
-				reply["error"] = object{"kind": kinds[failure.Kind] + "Error", "message": err.Error(), "outcome": outcome, "key": failure.Key}
-			} else {
-				check(err)
+			if failure := (*tidings.Error)(nil); err == tidings.ErrClosed || errors.As(err, &failure) && failure.Kind == tidings.ErrClosed {
+				return // A reset has ended the command.
 			}
+			reply := describeOutcome(value, err)
+			reply["id"] = c.ID
 			output.Lock()
 			defer output.Unlock()
 			check(json.NewEncoder(os.Stdout).Encode(reply))
@@ -108,7 +119,7 @@ func run(c command) (any, error) {
 	}
 	switch c.Op {
 	case "features":
-		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest changing-filters signing consumers workers"), nil
+		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest changing-filters signing consumers workers grants moderation queue cancel"), nil
 	case "reset":
 		for _, each := range named.Range {
 			if cl, ok := each.(*client); ok {
@@ -125,8 +136,31 @@ func run(c command) (any, error) {
 		defer cl.mu.Unlock()
 		return append([]string{}, cl.reported...), nil
 	case "publish":
-		receipt, err := publish(cl, c)
-		return object{"duplicate": receipt.Duplicate}, err
+		return describeReceipt(publish(cl, c))
+	case "enqueue":
+		named.Store(c.Name, enqueue(cl, c))
+		return nil, nil
+	case "outcomes":
+		outcomes := []object{}
+		for _, call := range own.([]queued) {
+			outcomes = append(outcomes, describeOutcome(describeReceipt(call.Wait(ctx))))
+		}
+		return outcomes, nil
+	case "cancel":
+		call := own.([]queued)[c.Index]
+		call.cancel()
+		<-call.Done()
+		return nil, nil
+	case "close":
+		cl.Close()
+		return nil, nil
+	case "removeMessage":
+		return cl.RemoveMessage(ctx, c.Topic, c.Position)
+	case "removeFromRoom":
+		return nil, cl.RemoveFromRoom(ctx, c.User, c.Topic)
+	case "disconnect":
+		result, err := cl.Disconnect(ctx, c.User)
+		return result.Count, err
 	case "subscribe":
 		options := &tidings.SubscribeOptions{Start: start(c), Added: c.Added, Consumer: c.Consumer, Newest: c.Newest}
 		started, err := cl.Subscribe(ctx, c.Filters, options)
@@ -180,6 +214,18 @@ func connect(c command) (err error) {
 			return body, err
 		}
 	}
+	if c.GrantURL != "" {
+		config.Grants = func(ctx context.Context, topics []string) (grants map[string]string, err error) {
+			status, body, err := fetch(ctx, http.MethodPost, c.GrantURL, must(json.Marshal(topics)))
+			if err == nil && status != http.StatusOK {
+				err = errors.New(http.StatusText(status))
+			}
+			if err == nil {
+				err = json.Unmarshal([]byte(body), &grants)
+			}
+			return grants, err
+		}
+	}
 	if c.CAFile != "" {
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(must(os.ReadFile(c.CAFile)))
@@ -191,20 +237,60 @@ func connect(c command) (err error) {
 	return err
 }
 
-func publish(cl *client, c command) (tidings.Receipt, error) {
+func describeOutcome(value any, err error) object {
+	var failure *tidings.Error
+	switch {
+	case err == nil:
+		return object{"value": value}
+	case errors.Is(err, context.Canceled):
+		return object{"error": object{"kind": "Cancelled", "message": ""}}
+	case !errors.As(err, &failure):
+		check(err)
+	}
+	outcome := map[bool]string{true: "unknown", false: "refused"}[failure.MaybeStored]
+	return object{"error": object{"kind": kinds[failure.Kind] + "Error", "message": err.Error(), "outcome": outcome, "key": failure.Key}}
+}
+
+func describeReceipt(receipt tidings.Receipt, err error) (any, error) {
+	return object{"duplicate": receipt.Duplicate, "dropped": receipt.Dropped, "position": orNil(receipt.Position)}, err
+}
+
+// message returns the bytes to publish, unless the command has JSON.
+func message(c command) ([]byte, *tidings.PublishOptions) {
 	options := &tidings.PublishOptions{
 		Type: c.Type, Key: c.Key, Retain: c.Retain, Close: c.Close, Properties: c.Properties, ResponseTopic: c.ResponseTopic,
-		CorrelationData: must(hex.DecodeString(c.Correlation)),
+		CorrelationData: must(hex.DecodeString(c.Correlation)), IfMatch: c.IfMatch, TTL: seconds(c.TTL),
+		Unstored: c.Stored != nil && !*c.Stored,
 	}
 	switch {
 	case c.Text != nil:
-		return cl.Publish(ctx, c.Topic, []byte(*c.Text), options)
-	case c.JSON != nil:
-		return cl.PublishJSON(ctx, c.Topic, c.JSON, options)
-	default:
-		options.ContentType = "application/octet-stream"
-		return cl.Publish(ctx, c.Topic, must(hex.DecodeString(c.Hex)), options)
+		return []byte(*c.Text), options
+	case c.Size > 0 || c.JSON != nil:
+		return bytes.Repeat([]byte("x"), c.Size), options
 	}
+	options.ContentType = "application/octet-stream"
+	return must(hex.DecodeString(c.Hex)), options
+}
+
+func publish(cl *client, c command) (tidings.Receipt, error) {
+	data, options := message(c)
+	if c.JSON != nil {
+		return cl.PublishJSON(ctx, c.Topic, c.JSON, options)
+	}
+	return cl.Publish(ctx, c.Topic, data, options)
+}
+
+func enqueue(cl *client, c command) (calls []queued) {
+	for _, each := range c.Messages {
+		ctx, cancel := context.WithCancel(ctx)
+		if data, options := message(each); each.JSON != nil {
+			calls = append(calls, queued{cl.PublishJSONAsync(ctx, each.Topic, each.JSON, options), cancel})
+		} else {
+			calls = append(calls, queued{cl.PublishAsync(ctx, each.Topic, data, options), cancel})
+		}
+		time.Sleep(seconds(c.Interval))
+	}
+	return calls
 }
 
 func start(c command) tidings.Start {

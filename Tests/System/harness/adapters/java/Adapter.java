@@ -21,6 +21,8 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Queue;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
@@ -40,9 +42,9 @@ import tidings.*;
 
 /** Runs the commands of ../README.md with the Java library. */
 public final class Adapter {
-  static final List<String> FEATURES =
-      List.of("catch-up", "addresses", "own-ca", "retry-reports", "message-cursors", "newest", "grants",
-          "partial-refusal", "changing-filters", "presence", "connection-check", "signing", "consumers", "workers");
+  static final List<String> FEATURES = List.of("catch-up", "addresses", "own-ca", "retry-reports", "message-cursors",
+      "newest", "grants", "partial-refusal", "changing-filters", "presence", "connection-check", "signing", "consumers",
+      "workers", "moderation", "queue", "cancel");
   static final Gson GSON = new GsonBuilder().serializeNulls().create();
   static final HexFormat HEX = HexFormat.of();
   static final OkHttpClient HTTP = new OkHttpClient.Builder().readTimeout(Duration.ofSeconds(120)).build();
@@ -51,19 +53,22 @@ public final class Adapter {
   static final Map<String, TidingsClient> clients = new ConcurrentHashMap<>();
   static final Map<String, Inbox> inboxes = new ConcurrentHashMap<>();
   static final Map<String, Worker> workers = new ConcurrentHashMap<>();
+  static final Map<String, List<CompletableFuture<PublishResult>>> queued = new ConcurrentHashMap<>();
   static final Map<String, List<String>> reports = new ConcurrentHashMap<>();
 
   static final class Command {
     long id;
     String op, name, client, tokenUrl, grantUrl, caFile, topic, text, hex, type, key, responseTopic, correlation, since;
-    String cursor, consumer, before, upTo, member, secret, user, group, filter, url;
+    String cursor, consumer, before, upTo, member, position, ifMatch, secret, user, group, filter, url;
     String[] urls, subscribe, manage;
     List<String> filters, added;
     Map<String, List<String>> properties;
     Map<String, String> data;
     JsonElement json, publish;
-    Double retryFor, expiresIn, ackWait, retryDelay;
-    Integer count, last, concurrency, attempts;
+    Double retryFor, expiresIn, ackWait, retryDelay, ttl, interval;
+    List<Command> messages;
+    Boolean stored;
+    Integer count, last, concurrency, attempts, size, index;
     boolean retain, close, retained, newest, continues, enter, server;
   }
 
@@ -169,8 +174,16 @@ public final class Adapter {
   }
 
   static Map<String, Object> answer(Command command) {
+    Map<String, Object> reply = outcome(() -> run(command));
+    reply.put("id", command.id);
+    return reply;
+  }
+
+  static Map<String, Object> outcome(Callable<Object> call) {
     try {
-      return object("id", command.id, "value", run(command));
+      return object("value", call.call());
+    } catch (CancellationException e) {
+      return object("error", object("kind", "Cancelled", "message", ""));
     } catch (Throwable thrown) {
       Throwable cause = thrown instanceof CompletionException ? thrown.getCause() : thrown;
       Map<String, Object> error = object("kind", "InvalidRequestError", "message", cause.getMessage());
@@ -185,7 +198,7 @@ public final class Adapter {
         cause.printStackTrace();
         System.exit(1);
       }
-      return object("id", command.id, "error", error);
+      return object("error", error);
     }
   }
 
@@ -199,6 +212,7 @@ public final class Adapter {
         clients.values().forEach(TidingsClient::close);
         inboxes.values().forEach(Inbox::close);
         inboxes.clear();
+        queued.clear();
         return null;
       case "connect":
         clients.put(c.name, connect(c));
@@ -206,7 +220,23 @@ public final class Adapter {
       case "reported":
         return inbox == null ? reports.get(c.name) : inbox.refused;
       case "publish":
-        return object("duplicate", publish(c, client).join().isDuplicate());
+        return describe(publish(c, client).join());
+      case "enqueue":
+        List<CompletableFuture<PublishResult>> calls = new ArrayList<>();
+        for (Command each : c.messages) {
+          calls.add(publish(each, client));
+          if (c.interval != null) Thread.sleep(seconds(c.interval).toMillis());
+        }
+        queued.put(c.name, calls);
+        return null;
+      case "outcomes":
+        return queued.get(c.name).stream().map(call -> outcome(() -> describe(call.join()))).toList();
+      case "cancel":
+        queued.get(c.name).get(c.index).cancel(false);
+        return null;
+      case "close":
+        client.close();
+        return null;
       case "subscribe":
         return subscribe(c, client);
       case "take":
@@ -229,6 +259,12 @@ public final class Adapter {
       case "checkConnection":
         client.checkConnection();
         return null;
+      case "removeMessage":
+        return client.moderation().removeMessage(c.topic, c.position).join();
+      case "removeFromRoom":
+        return client.moderation().removeFromRoom(c.user, c.topic).join();
+      case "disconnect":
+        return client.moderation().disconnect(c.user).join().getCount();
       case "signToken":
         return signToken(c);
       case "signGrant":
@@ -287,10 +323,14 @@ public final class Adapter {
 
   static CompletableFuture<PublishResult> publish(Command c, TidingsClient client) {
     PublishOptions options = new PublishOptions().type(c.type).key(c.key).responseTopic(c.responseTopic);
+    options.ifMatch(c.ifMatch);
+    if (c.ttl != null) options.timeToLive(seconds(c.ttl));
+    if (Boolean.FALSE.equals(c.stored)) options.unstored();
     if (c.retain) options.retain();
     if (c.close) options.closeTopic();
     if (c.correlation != null) options.correlationData(HEX.parseHex(c.correlation));
     if (c.properties != null) c.properties.forEach((name, all) -> all.forEach(value -> options.property(name, value)));
+    if (c.size != null) return client.publish(c.topic, "x".repeat(c.size), options);
     if (c.text != null) return client.publish(c.topic, c.text, options);
     if (c.hex != null) return client.publish(c.topic, HEX.parseHex(c.hex), options);
     return client.publishJson(c.topic, c.json, options);
@@ -366,6 +406,10 @@ public final class Adapter {
       body.putAll(object("attempt", job.getAttempt(), "text", job.getText()));
       fetch(c.url, body);
     });
+  }
+
+  static Map<String, Object> describe(PublishResult result) {
+    return object("duplicate", result.isDuplicate(), "dropped", result.isDropped(), "position", result.getPosition());
   }
 
   static Map<String, Object> describe(Message message) {

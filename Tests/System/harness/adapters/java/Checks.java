@@ -118,10 +118,11 @@ public final class Checks {
     connected.expect("closed");
     waiting.expect("closed");
     worker.finished().join();
-    for (CompletableFuture<?> call : calls) equal(failure(call).getKind(), Kind.UNAVAILABLE);
+    for (CompletableFuture<?> call : calls) equal(failure(call).getMessage().contains("closed"), true);
     until(() -> Thread.getAllStackTraces().keySet().stream().noneMatch(each -> each.getName().startsWith("tidings")));
     until(() -> connections() == 0);
-    fails(IllegalStateException.class, () -> client.publish(topic, ""));
+    equal(failure(client.publish(topic, "")).getKind(), Kind.NOT_SENT);
+    fails(IllegalStateException.class, () -> client.history(topic, 1));
   }
 
   static void aSlowListenerNeedsNoMemory() throws Exception {
@@ -204,6 +205,51 @@ public final class Checks {
     }
     equal(List.of(failure(publish).getOutcome(), failure(publish).getKey()),
         List.of(TidingsException.Outcome.REFUSED, "mine"));
+  }
+
+  static void aTokenFunctionCanSignTheUserOut() throws Exception {
+    AtomicInteger calls = new AtomicInteger();
+    TokenProvider tokens = () -> {
+      calls.incrementAndGet();
+      throw new SignedOutException();
+    };
+    try (TidingsClient client = TidingsClient.builder(url).token(tokens).build()) {
+      equal(failure(client.publish(topic, "")).getKind(), Kind.AUTHENTICATION);
+      equal(failure(client.subscribe(topic, new Recorder()).started()).getKind(), Kind.AUTHENTICATION);
+      equal(calls.get(), 2);
+    }
+  }
+
+  static void anApplicationsTestCanCreateAMessage() throws Exception {
+    Message message = Message.builder(topic).json(List.of(1, 2)).sender("ann").property("to", "a", "b").build();
+    equal(message.getJson(int[].class)[1], 2);
+    equal(List.of(message.getTopic(), message.getSender(), message.getProperties().get("to")),
+        List.of(topic, "ann", List.of("a", "b")));
+  }
+
+  static void aPresenceErrorHasTheKindOfItsCode() throws Exception {
+    String notice = "event: tidings.presence\ndata: {\"topic\":\"a\",\"code\":\"%s\",\"detail\":\"No.\"}\n\n";
+    String events = "id: 1\n\n" + notice.formatted("forbidden") + notice.formatted("presence-full");
+    Recorder listener = new Recorder() {
+      @Override
+      public void onPresenceError(String room, TidingsException error) {
+        calls.add(error.getKind());
+      }
+    };
+    try (ShortStreams streams = new ShortStreams(false, () -> "0\n\n" + events)) {
+      streams.client.subscribe("a", new SubscribeOptions().watchPresence(), listener);
+      listener.expect(Kind.FORBIDDEN, Kind.LIMIT);
+    }
+  }
+
+  static void aServerCanAskWhoIsPresent() throws Exception {
+    try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
+      equal(client.members(topic).join().getCount(), 0);
+      client.subscribe(topic, new SubscribeOptions().enter().memberData(7), new Recorder());
+      until(() -> client.members(topic).join().getCount() == 1);
+      Member member = client.members(topic).join().getMembers().get(0);
+      equal(List.of(member.getId(), member.getData(Integer.class)), List.of("ann", 7));
+    }
   }
 
   static void theApplicationsHttpClientKeepsItsInterceptorsButNotItsTimeouts() throws Exception {

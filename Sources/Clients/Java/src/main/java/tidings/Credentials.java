@@ -1,11 +1,12 @@
 package tidings;
 
 import java.util.ArrayList;
-import java.util.Collection;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
@@ -16,6 +17,11 @@ import tidings.TidingsException.Kind;
  * that need new ones at the same time share one call to the application.
  */
 final class Credentials {
+  /** The token is kept like the grant of a topic that cannot exist. */
+  static final String TOKEN = "";
+  /** Stands for the token of an anonymous client, and for a grant that is not needed. */
+  static final Entry NONE = new Entry(CompletableFuture.completedFuture(null));
+
   private static final long TIMEOUT_MILLIS = 10_000;
   /** How long a call waits for more topics, such as those of the other rows in a list. */
   private static final long COLLECTING_MILLIS = 10;
@@ -23,19 +29,59 @@ final class Credentials {
   private static final int MAX_TOPICS = 500;
   /** With this many, the client forgets them all, and asks again for those that it needs. */
   private static final int MAX_ENTRIES = 100_000;
+  private static final int CALLS_AFTER_FAILURE = 8;
 
-  private static final class Entry {
+  /** A token or a grant. Its fields are set when the call is done. */
+  static final class Entry {
+    /** Is shared by all entries of one call, and never fails. */
+    final CompletableFuture<Void> call;
     /** It is empty if the application has none for the topic. */
-    final CompletableFuture<String> value = new CompletableFuture<>();
-    volatile long renewalTime = Long.MAX_VALUE;
+    String value = "";
+    Claims claims = new Claims("");
+    private TidingsException failure;
+    private long renewalTime = Long.MAX_VALUE;
+
+    private Entry(CompletableFuture<Void> call) {
+      this.call = call;
+    }
+
+    boolean isUsable() {
+      return call.isDone() && failure == null;
+    }
+
+    /** Returns null, or an exception that belongs to the caller. */
+    TidingsException failure() {
+      return call.isDone() && failure != null ? failure.copy() : null;
+    }
+
+    Entry await(Task task) {
+      task.await(call, Transport.FOREVER);
+      if (failure != null) throw failure();
+      return this;
+    }
+
+    private boolean isStale() {
+      return call.isDone() && (failure != null || System.currentTimeMillis() >= renewalTime);
+    }
+  }
+
+  private static final class Call {
+    final CompletableFuture<Void> done = new CompletableFuture<>();
+    final Map<String, Entry> entries = new LinkedHashMap<>();
   }
 
   private final String name;
+  /** Null if the application has no such function. */
   private final GrantProvider provider;
   private final Threads threads;
   private final Map<String, Entry> entries = new HashMap<>();
-  /** The entries of the call that has not begun yet. */
-  private Map<String, Entry> nextCall;
+  /**
+   * These calls have not begun, so more topics can join them. The first is for new topics. Topics whose last call has
+   * failed are spread over the others, so that one that makes the function fail or hang is soon alone.
+   */
+  private final Call[] nextCalls = new Call[1 + CALLS_AFTER_FAILURE];
+  /** The places in nextCalls for the next of those topics. */
+  private final List<Integer> spread = new ArrayList<>();
 
   Credentials(String name, GrantProvider provider, Threads threads) {
     this.name = name;
@@ -43,70 +89,69 @@ final class Credentials {
     this.threads = threads;
   }
 
-  Map<String, String> get(Collection<String> topics, Task task) {
-    Map<String, String> values = new LinkedHashMap<>();
-    lookUp(topics).forEach((topic, entry) -> {
-      task.await(entry.value, Long.MAX_VALUE);
-      try {
-        values.put(topic, entry.value.join());
-      } catch (CompletionException e) {
-        // Each request gets an exception of its own, because it adds its outcome.
-        throw new TidingsException(Kind.UNAVAILABLE, e.getCause().getMessage(), e.getCause().getCause());
-      }
-    });
-    return values;
-  }
-
-  /** Forgets these values, except for those that another request has replaced already. */
-  synchronized void discard(Map<String, String> refused) {
-    refused.forEach((topic, value) -> {
-      Entry entry = entries.get(topic);
-      if (entry != null && !entry.value.isCompletedExceptionally() && value.equals(entry.value.getNow(null))) {
-        entries.remove(topic);
-      }
-    });
-  }
-
-  private synchronized Map<String, Entry> lookUp(Collection<String> topics) {
+  /** Returns at once. If the entry's call is not done, the application is being asked. */
+  synchronized Entry lookUp(String topic) {
+    if (provider == null) return NONE;
+    Entry known = entries.get(topic);
+    if (known != null && !known.isStale()) return known;
     if (entries.size() >= MAX_ENTRIES) entries.clear();
-    Map<String, Entry> found = new LinkedHashMap<>();
-    for (String topic : topics) {
-      Entry entry = entries.get(topic);
-      if (entry == null || entry.value.isCompletedExceptionally() || System.currentTimeMillis() >= entry.renewalTime) {
-        entry = new Entry();
-        entries.put(topic, entry);
-        addToCall(topic, entry);
-      }
-      found.put(topic, entry);
-    }
-    return found;
+    Call call = callAt(known == null || known.failure == null ? 0 : nextPlace());
+    Entry entry = call.entries.computeIfAbsent(topic, key -> new Entry(call.done));
+    entries.put(topic, entry);
+    return entry;
   }
 
-  private void addToCall(String topic, Entry entry) {
-    if (nextCall == null || nextCall.size() == MAX_TOPICS) {
-      Map<String, Entry> call = nextCall = new LinkedHashMap<>();
+  /** Forgets a refused entry, unless it is replaced already. Returns whether there is a function to ask again. */
+  synchronized boolean discard(String topic, Entry refused) {
+    entries.remove(topic, refused);
+    return refused != NONE;
+  }
+
+  private int nextPlace() {
+    if (spread.isEmpty()) {
+      for (int place = 1; place <= CALLS_AFTER_FAILURE; place++) spread.add(place);
+      Collections.shuffle(spread);
+    }
+    return spread.remove(spread.size() - 1);
+  }
+
+  private Call callAt(int place) {
+    if (nextCalls[place] == null || nextCalls[place].entries.size() == MAX_TOPICS) {
+      Call call = nextCalls[place] = new Call();
       Task task = new Task();
-      threads.start(task, () -> fetch(call, task));
+      threads.start(task, () -> fetch(call, place, task));
     }
-    nextCall.put(topic, entry);
+    return nextCalls[place];
   }
 
-  private synchronized List<String> seal(Map<String, Entry> call) {
-    if (nextCall == call) nextCall = null;
-    return new ArrayList<>(call.keySet());
+  private synchronized List<String> seal(Call call, int place) {
+    if (nextCalls[place] == call) nextCalls[place] = null;
+    return new ArrayList<>(call.entries.keySet());
   }
 
-  private void fetch(Map<String, Entry> call, Task task) {
+  private void fetch(Call call, int place, Task task) {
     try {
       task.sleep(COLLECTING_MILLIS);
-      Map<String, String> answer = ask(seal(call), task);
-      call.forEach((topic, entry) -> {
-        String value = answer.getOrDefault(topic, "");
-        entry.renewalTime = new Claims(value).renewalTime(System.currentTimeMillis());
-        entry.value.complete(value);
-      });
-    } catch (TidingsException e) {
-      for (Entry entry : call.values()) entry.value.completeExceptionally(e);
+      Map<String, String> values = ask(seal(call, place), task);
+      call.entries.forEach((topic, entry) -> accept(topic, entry, values.getOrDefault(topic, "")));
+    } catch (TidingsException | CancellationException e) {
+      seal(call, place);
+      TidingsException failure = e instanceof TidingsException ? (TidingsException) e : Transport.closed();
+      for (Entry entry : call.entries.values()) entry.failure = failure;
+    }
+    call.done.complete(null);
+  }
+
+  /** No request can carry a grant that is not printable, so the node refuses its topic like one without a grant. */
+  private static void accept(String topic, Entry entry, String value) {
+    // OkHttp checks this too, but its exception would contain the token.
+    if (value.chars().allMatch(c -> c >= ' ' && c <= '~')) {
+      entry.value = value;
+      entry.claims = new Claims(value);
+      entry.renewalTime = entry.claims.renewalTime(System.currentTimeMillis());
+    } else if (topic.equals(TOKEN)) {
+      entry.failure =
+          new TidingsException(Kind.AUTHENTICATION, "The token has a character that no HTTP header can have.");
     }
   }
 
@@ -126,8 +171,8 @@ final class Credentials {
       if (task.await(answer, TIMEOUT_MILLIS)) return answer.join();
       throw new TidingsException(Kind.UNAVAILABLE, "The " + name + " function has not returned within 10 s.");
     } catch (CompletionException e) {
-      throw new TidingsException(
-          Kind.UNAVAILABLE, "The " + name + " function has failed: " + e.getCause() + ".", e.getCause());
+      Kind kind = e.getCause() instanceof SignedOutException ? Kind.AUTHENTICATION : Kind.UNAVAILABLE;
+      throw new TidingsException(kind, "The " + name + " function has failed: " + e.getCause() + ".", e.getCause());
     } finally {
       if (!answer.isDone()) thread.cancel(true);
     }

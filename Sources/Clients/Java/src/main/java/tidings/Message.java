@@ -3,10 +3,12 @@ package tidings;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.gson.Gson;
+import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
 import java.lang.reflect.Type;
 import java.time.DateTimeException;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.Base64;
 import java.util.Collections;
 import java.util.LinkedHashMap;
@@ -53,6 +55,18 @@ public class Message {
     } catch (DateTimeException | IllegalArgumentException e) {
       throw new JsonParseException(e);
     }
+  }
+
+  /**
+   * Begins a message for the tests of your own listeners. It is not published.
+   *
+   * <pre>{@code
+   * listener.onMessage(Message.builder("orders/42").json(new Order(2)).sender("ann").build());
+   * }</pre>
+   */
+  @NotNull
+  public static Builder builder(@NotNull String topic) {
+    return new Builder(topic);
   }
 
   private static byte[] bytes(Fields event, String name, byte[] fallback) {
@@ -164,5 +178,84 @@ public class Message {
   @Override
   public String toString() {
     return "Message{topic=" + topic + ", position=" + position + ", type=" + type + ", bytes=" + payload.length + "}";
+  }
+
+  /** Creates a message for a test. By default, the message is empty and has the present time. */
+  public static final class Builder {
+    private final JsonObject event = new JsonObject();
+    private final Gson gson = new Gson();
+    private String cursor;
+
+    private Builder(String topic) {
+      set("topic", topic).time(Instant.now());
+    }
+
+    /** Sets the payload to text. */
+    @NotNull
+    public Builder text(@NotNull String text) {
+      return payload(text.getBytes(UTF_8), "text/plain; charset=utf-8");
+    }
+
+    /** Sets the payload to the JSON of a value. */
+    @NotNull
+    public Builder json(@Nullable Object value) {
+      return payload(gson.toJson(value).getBytes(UTF_8), "application/json");
+    }
+
+    /** Sets the payload and its media type. */
+    @NotNull
+    public Builder payload(byte @NotNull[] bytes, @NotNull String contentType) {
+      return set("data_base64", Base64.getEncoder().encodeToString(bytes)).set("datacontenttype", contentType);
+    }
+
+    /** Sets the event type. */
+    @NotNull
+    public Builder type(@Nullable String type) {
+      return set("type", type);
+    }
+
+    /** Sets the verified sender. */
+    @NotNull
+    public Builder sender(@Nullable String user) {
+      return set("sender", user);
+    }
+
+    /** Sets when the cluster accepted the message. */
+    @NotNull
+    public Builder time(@NotNull Instant time) {
+      return set("time", time.toString());
+    }
+
+    /** Sets the position. */
+    @NotNull
+    public Builder position(@Nullable String position) {
+      return set("position", position);
+    }
+
+    /** Sets the cursor. */
+    @NotNull
+    public Builder cursor(@Nullable String cursor) {
+      this.cursor = cursor;
+      return this;
+    }
+
+    /** Sets the values of a property. */
+    @NotNull
+    public Builder property(@NotNull String name, @NotNull String... values) {
+      if (!event.has("properties")) event.add("properties", new JsonObject());
+      event.getAsJsonObject("properties").add(name, Fields.array(Arrays.asList(values)));
+      return this;
+    }
+
+    /** Creates the message. */
+    @NotNull
+    public Message build() {
+      return new Message(new Fields(event.toString()), cursor, gson);
+    }
+
+    private Builder set(String name, String value) {
+      event.addProperty(name, value);
+      return this;
+    }
   }
 }

@@ -58,7 +58,10 @@ public final class PublishOptions {
     return this;
   }
 
-  /** Sends the message only to those who are connected now. */
+  /**
+   * Sends the message only to those who are connected now. It is never retried, and is {@linkplain
+   * PublishResult#isDropped() dropped} if it cannot be sent within a second.
+   */
   @NotNull
   public PublishOptions unstored() {
     event.addProperty("stored", false);

@@ -4,6 +4,8 @@ import org.jetbrains.annotations.Nullable;
 
 /** A message is on disk. If it is {@linkplain PublishOptions#unstored() unstored}, it has only been sent. */
 public final class PublishResult {
+  static final PublishResult DROPPED = new PublishResult(new Fields("{\"stored\":false}"));
+
   private final String position;
   private final String cursor;
   private final boolean duplicate;
@@ -31,8 +33,13 @@ public final class PublishResult {
     return duplicate;
   }
 
+  /** Returns whether an unstored message was not sent, or not confirmed, for example at a rate limit. */
+  public boolean isDropped() {
+    return this == DROPPED;
+  }
+
   @Override
   public String toString() {
-    return "PublishResult{position=" + position + ", duplicate=" + duplicate + "}";
+    return "PublishResult{position=" + position + ", duplicate=" + duplicate + ", dropped=" + isDropped() + "}";
   }
 }

@@ -10,7 +10,7 @@ import java.util.Map;
 final class Query {
   enum Type {
     CALL("application/json"),
-    /** Like a call, but its grants must allow publishing. */
+    /** Like a call, but only the {@link Publisher} may decide to send it again. */
     PUBLISH("application/json"),
     STREAM("text/event-stream"),
     /** A stream that is compressed, and ends, if much is waiting. OkHttp unpacks it. */
@@ -29,8 +29,12 @@ final class Query {
   /** The segments after /v1/. */
   final String[] path;
   final Map<String, String> parameters = new LinkedHashMap<>();
-  /** Without a body, the method is GET. */
+  String method = "GET";
   JsonElement body;
+  /** Replaces the body, if its JSON is encoded already. */
+  byte[] encodedBody;
+  /** A node's status 404 is a result, and not an error. */
+  boolean acceptsNotFound;
   /** A subscription can do without some of these filters. If a limit refuses them again and again, it fails. */
   boolean addsFilters;
 
@@ -50,7 +54,24 @@ final class Query {
   }
 
   Query posting(JsonElement json) {
+    method = "POST";
     body = json;
+    return this;
+  }
+
+  Query posting(byte[] json) {
+    method = "POST";
+    encodedBody = json;
+    return this;
+  }
+
+  Query deleting() {
+    method = "DELETE";
+    return this;
+  }
+
+  Query acceptingNotFound() {
+    acceptsNotFound = true;
     return this;
   }
 }

@@ -176,9 +176,8 @@ public final class Subscription implements AutoCloseable {
     JsonObject body = new JsonObject();
     body.addProperty("cursor", message.getCursor());
     Query query = new Query(Query.Type.CALL, filters.snapshot().topics, "consumers", consumer, "ack").posting(body);
-    long deadline = transport.deadline();
-    return transport.submit(transport.threads::enqueue, call -> {
-      transport.new Retries(call, deadline).send(() -> query, response -> Transport.json(response).string("cursor"));
+    return transport.call(query, response -> {
+      Transport.json(response).required("cursor");
       return null;
     });
   }
@@ -382,7 +381,7 @@ public final class Subscription implements AutoCloseable {
   private Callback interpretPresence(Fields notice) {
     String topic = notice.string("topic");
     if (notice.has("code")) {
-      TidingsException error = new TidingsException(Kind.LIMIT, notice.string("detail"));
+      TidingsException error = TidingsException.ofNotice(notice);
       return () -> listener.onPresenceError(topic, error);
     }
     Presence presence = new Presence(rooms.get(topic), notice, gson);

@@ -6,6 +6,8 @@ import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Future;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
@@ -13,17 +15,25 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** The threads of one client. They are not daemons, so a program runs for as long as its client has work. */
 final class Threads {
-  /** Further publishes, histories and acknowledgements wait in a queue. */
+  /** Further histories and acknowledgements wait in a queue. */
   private static final int MAX_REQUESTS = 64;
   private static final int IDLE_SECONDS = 3;
   private static final AtomicInteger NUMBERS = new AtomicInteger();
 
   private final ThreadPoolExecutor pool = new ThreadPoolExecutor(
       0, Integer.MAX_VALUE, IDLE_SECONDS, TimeUnit.SECONDS, new SynchronousQueue<>(), Threads::newThread);
+  private final ScheduledThreadPoolExecutor timers = new ScheduledThreadPoolExecutor(1, Threads::newThread);
   private final Set<Task> tasks = ConcurrentHashMap.newKeySet();
   private final Queue<Runnable> requests = new ArrayDeque<>();
   private int runningRequests;
   private volatile boolean closed;
+
+  Threads() {
+    timers.setKeepAliveTime(IDLE_SECONDS, TimeUnit.SECONDS);
+    timers.allowCoreThreadTimeOut(true);
+    timers.setRemoveOnCancelPolicy(true);
+    timers.setRejectedExecutionHandler(new ThreadPoolExecutor.DiscardPolicy());
+  }
 
   private static Thread newThread(Runnable work) {
     Thread thread = new Thread(work, "tidings-" + NUMBERS.incrementAndGet());
@@ -34,6 +44,11 @@ final class Threads {
   /** For short work, and for calls to the application. It also works after {@link #close}, to report the end. */
   ExecutorService pool() {
     return pool;
+  }
+
+  /** Runs short work later, unless the client is closed first. The work must not call the application. */
+  Future<?> schedule(long millis, Runnable work) {
+    return timers.schedule(work, millis, TimeUnit.MILLISECONDS);
   }
 
   /** Runs the work on a thread of its own. Closing the client cancels its task. */
@@ -80,6 +95,7 @@ final class Threads {
   void close() {
     closed = true;
     tasks.forEach(Task::cancel);
+    timers.shutdownNow();
     pool.setKeepAliveTime(0, TimeUnit.SECONDS);
   }
 }

@@ -69,6 +69,9 @@ public final class TidingsClient implements AutoCloseable {
    * Publishes text. The future completes when the message is on disk. All attempts use one idempotency key, so the
    * message is stored once. After a failure, {@link TidingsException#getOutcome()} says whether it may be stored
    * anyway.
+   *
+   * <p>The messages of one topic are stored in the order of the calls, whether or not you wait for them. Messages that
+   * wait share requests. If 32 MiB are waiting, the future fails with {@link Kind#QUEUE_FULL}.
    */
   @NotNull
   public CompletableFuture<PublishResult> publish(
@@ -109,7 +112,6 @@ public final class TidingsClient implements AutoCloseable {
   /** The message travels as an event in JSON, because OkHttp would change a topic such as ".." in a path. */
   private CompletableFuture<PublishResult> publish(
       String topic, String field, JsonElement payload, String contentType, PublishOptions options) {
-    transport.threads.checkOpen();
     JsonObject event = options.event.deepCopy();
     if (!event.has("datacontenttype")) event.addProperty("datacontenttype", contentType);
     event.add(field, payload);
@@ -202,6 +204,20 @@ public final class TidingsClient implements AutoCloseable {
     return before;
   }
 
+  /** Returns who is present in a topic, without subscribing: the number of members, and the first 1,000 of them. */
+  @NotNull
+  public CompletableFuture<Presence> members(@NotNull String topic) {
+    if (Claims.hasWildcard(topic)) throw new IllegalArgumentException("Pass one topic, and not a filter: " + topic);
+    Query query = new Query(Query.Type.CALL, topic, "presence").with("topic", topic).with("limit", 1_000);
+    return transport.call(query, response -> new Presence(null, Transport.json(response), gson));
+  }
+
+  /** Returns the calls with which a server removes messages and users. */
+  @NotNull
+  public Moderation moderation() {
+    return new Moderation(transport);
+  }
+
   /** Starts a worker with the default options. */
   @NotNull
   public Worker work(@NotNull String group, @NotNull String filter, @NotNull JobHandler handler) {
@@ -224,15 +240,17 @@ public final class TidingsClient implements AutoCloseable {
    * wait.
    */
   public void checkConnection() {
-    transport.checkConnection();
+    transport.checkConnection(publisher::retryNow);
   }
 
   /**
    * Ends all subscriptions and workers at once, and with them the client's connections and threads. Publishes that are
-   * not complete fail, so wait for them first. Later calls throw {@link IllegalStateException}.
+   * not complete fail, so wait for them first. Later publishes fail too, and other calls throw {@link
+   * IllegalStateException}.
    */
   @Override
   public void close() {
+    publisher.close();
     transport.close();
   }
 

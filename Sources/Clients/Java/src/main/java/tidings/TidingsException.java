@@ -31,7 +31,11 @@ public final class TidingsException extends RuntimeException {
     /** The topic accepts no more messages. */
     TOPIC_CLOSED,
     /** The topic has changed since {@link PublishOptions#ifMatch}, or the consumer exists with other topics. */
-    CONFLICT
+    CONFLICT,
+    /** The client was closed, or an earlier message of the topic has an unknown outcome and could follow this one. */
+    NOT_SENT,
+    /** 32 MiB of messages are waiting to be sent. */
+    QUEUE_FULL
   }
 
   /** Whether a publish that has failed may have stored its message anyway. */
@@ -57,7 +61,8 @@ public final class TidingsException extends RuntimeException {
   /** How long any other response asks the client to wait. */
   long advisedMillis;
 
-  TidingsException(Kind kind, String message) {
+  /** Creates an exception, for example to test how your application handles it. */
+  public TidingsException(@NotNull Kind kind, @NotNull String message) {
     this(kind, message, null);
   }
 
@@ -86,6 +91,29 @@ public final class TidingsException extends RuntimeException {
     }
     error.status = status;
     return error;
+  }
+
+  /** Converts the error in a notice of an event stream, which has a code instead of a status. */
+  static TidingsException ofNotice(Fields notice) {
+    return new TidingsException(kindOfCode(notice.string("code")), notice.string("detail"));
+  }
+
+  private static Kind kindOfCode(String code) {
+    switch (code) {
+      case "unauthorized":
+        return Kind.AUTHENTICATION;
+      case "forbidden":
+      case "grant-refused":
+        return Kind.FORBIDDEN;
+      case "presence-full":
+      case "too-many":
+      case "overloaded":
+        return Kind.LIMIT;
+      case "unavailable":
+        return Kind.UNAVAILABLE;
+      default:
+        return Kind.INVALID_REQUEST;
+    }
   }
 
   @Nullable
@@ -122,7 +150,17 @@ public final class TidingsException extends RuntimeException {
     copy.outcome = outcome;
     copy.topics = topics;
     copy.retryAfter = retryAfter;
+    copy.advisedMillis = advisedMillis;
     return copy;
+  }
+
+  TidingsException copy() {
+    return as(kind, getMessage());
+  }
+
+  /** Returns how long the response asks the client to wait, or 0. */
+  long waitMillis() {
+    return retryAfter == null ? advisedMillis : retryAfter.toMillis();
   }
 
   boolean isRefusal() {

@@ -4,19 +4,18 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
-import com.google.gson.JsonElement;
 import com.google.gson.JsonParseException;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.net.ProtocolException;
 import java.net.SocketTimeoutException;
 import java.net.UnknownServiceException;
 import java.security.cert.CertificateException;
 import java.time.Duration;
-import java.util.ArrayList;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
-import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -63,8 +62,6 @@ final class Transport {
   private static final Pattern NOT_TLS = Pattern.compile("nrecognized SSL|parse TLS packet|WRONG_VERSION_NUMBER");
   private static final List<Protocol> HTTP_1_1 = Collections.singletonList(Protocol.HTTP_1_1);
   private static final MediaType JSON = MediaType.parse("application/json");
-  /** The token is kept like the grant of a topic that cannot exist. */
-  private static final Set<String> TOKEN = Collections.singleton("");
 
   /** Turns a successful response into a result. Its exceptions are handled like those of the request. */
   interface Reader<T> {
@@ -85,9 +82,9 @@ final class Transport {
   Transport(TidingsClient.Builder options) {
     nodes = options.nodes;
     TokenProvider provider = options.tokens;
-    GrantProvider asGrant = topics -> Collections.singletonMap("", provider.fetchToken());
-    tokens = provider == null ? null : new Credentials("token", asGrant, threads);
-    grants = options.grants == null ? null : new Credentials("grants", options.grants, threads);
+    GrantProvider asGrant = topics -> Collections.singletonMap(Credentials.TOKEN, provider.fetchToken());
+    tokens = new Credentials("token", provider == null ? null : asGrant, threads);
+    grants = new Credentials("grants", options.grants, threads);
     retryFor = options.retryFor;
     onRetry = options.onRetry;
     OkHttpClient.Builder builder = options.http == null ? new OkHttpClient.Builder() : options.http.newBuilder();
@@ -95,7 +92,10 @@ final class Transport {
     builder.callTimeout(0, MILLISECONDS).readTimeout(REQUEST_TIMEOUT_SECONDS, SECONDS);
     builder.addNetworkInterceptor(chain -> {
       Attempt attempt = chain.request().tag(Attempt.class);
-      if (attempt != null) attempt.transmissions++;
+      if (attempt != null && ++attempt.transmissions > 1 && attempt.query.type == Query.Type.PUBLISH) {
+        // OkHttp repeats a request by itself if an old connection breaks, which would repeat unstored messages too.
+        throw new ProtocolException("the connection broke");
+      }
       return chain.proceed(chain.request());
     });
     http = builder.build();
@@ -110,6 +110,42 @@ final class Transport {
     return System.nanoTime() / 1_000_000;
   }
 
+  /** Waits for the token, and for the grants to read those topics that the token does not allow. */
+  Proof prove(Collection<String> topics, Task task) {
+    Proof proof = new Proof(tokens.lookUp(Credentials.TOKEN).await(task));
+    for (String topic : topics) proof.grants.put(topic, grantFor(topic, proof.token, false));
+    for (Credentials.Entry grant : proof.grants.values()) grant.await(task);
+    return proof;
+  }
+
+  /** Returns at once, while the application may still be fetching the grant. */
+  Credentials.Entry grantFor(String topic, Credentials.Entry token, boolean toPublish) {
+    return token.claims.needsGrant(topic, toPublish) ? grants.lookUp(topic) : Credentials.NONE;
+  }
+
+  /** Discards credentials that a node has refused, and returns whether the next request can have others. */
+  boolean renew(Proof refused) {
+    boolean canRenew = tokens.discard(Credentials.TOKEN, refused.token);
+    for (String topic : refused.grants.keySet()) canRenew |= grants.discard(topic, refused.grants.get(topic));
+    return canRenew;
+  }
+
+  /** Once a node has answered, a wrong address is more likely a proxy that has no node at the moment. */
+  boolean isMisaddressed(Set<Integer> wrongAddresses) {
+    return wrongAddresses.size() == nodes.size() && !hasReachedNode;
+  }
+
+  /** Returns null if a call has time for another attempt. Each call gets at least one attempt on each node. */
+  TidingsException reasonToGiveUp(TidingsException failure, int failures, long deadline) {
+    long left = deadline == FOREVER ? FOREVER : deadline - now();
+    if (failure.retryAfter != null && failure.retryAfter.toMillis() > left) {
+      return failure.as(Kind.LIMIT, failure.getMessage());
+    }
+    if (left > 0 || failures < nodes.size()) return null;
+    String advice = " Gave up after " + retryFor.toMillis() / 1000.0 + " s. Check the address and the cluster.";
+    return failure.as(Kind.UNAVAILABLE, failure.getMessage() + advice);
+  }
+
   /** The requests of one call. */
   final class Retries {
     private final Task task;
@@ -119,18 +155,10 @@ final class Transport {
     private int refusalsAtLimit;
     private Attempt attempt;
     private boolean mayRenew = true;
-    private Outcome outcome = Outcome.REFUSED;
-    /** By the wall clock, which also runs while a phone sleeps. */
-    private final long began = System.currentTimeMillis();
 
     Retries(Task task, long deadline) {
       this.task = task;
       this.deadline = deadline;
-    }
-
-    /** Whether any attempt so far may have had its effect. */
-    Outcome outcome() {
-      return outcome;
     }
 
     /** Makes the first refusal final, because the credentials are new. */
@@ -144,57 +172,42 @@ final class Transport {
       while (true) {
         task.prepare();
         attempt = new Attempt(queries.get(), task);
+        Proof proof = null;
         try {
-          T result = attempt.run(reader);
-          hasReachedNode = true;
-          return result;
+          proof = prove(attempt.query.topics, task);
+          return attempt.run(proof, reader);
         } catch (TidingsException failure) {
-          // OkHttp repeats a request by itself if an old connection breaks.
-          if (failure.outcome == Outcome.UNKNOWN || attempt.transmissions > 1) outcome = Outcome.UNKNOWN;
-          failure.outcome = outcome;
           task.check();
-          recover(failure);
+          recover(failure, proof);
         }
       }
     }
 
-    /** Prepares the next attempt, or throws if there should be none. */
-    private void recover(TidingsException failure) {
+    /** Prepares the next attempt, or throws if there should be none. The proof is null if the application has none. */
+    private void recover(TidingsException failure, Proof proof) {
       if (failure.isRefusal()) {
-        if (!mayRenew || !attempt.discardCredentials()) throw failure;
+        if (proof == null || !mayRenew || !renew(proof)) throw failure;
         mayRenew = false;
         return;
       }
       if (failure.getKind() == Kind.ADDRESS) {
         wrongAddresses.add(attempt.index);
-        // Once a node has answered, this is more likely a proxy that has no node at the moment.
-        if (wrongAddresses.size() == nodes.size() && !hasReachedNode) throw failure;
+        if (isMisaddressed(wrongAddresses)) throw failure;
       } else if (failure.getKind() != Kind.UNAVAILABLE) {
         hasReachedNode = true;
         throw failure;
       }
-      long left = deadline == FOREVER ? FOREVER : deadline - now();
-      boolean hasNoRoom = attempt.query.addsFilters && failure.status == 429 && ++refusalsAtLimit > RETRIES_AT_LIMIT;
-      if (hasNoRoom || failure.retryAfter != null && failure.retryAfter.toMillis() > left) {
+      if (attempt.query.addsFilters && failure.status == 429 && ++refusalsAtLimit > RETRIES_AT_LIMIT) {
         throw failure.as(Kind.LIMIT, failure.getMessage());
       }
       mayRenew = true;
       if (!task.isWoken()) {
         attempt.failOver();
-        if (++failures >= nodes.size() && left <= 0) {
-          throw giveUp(failure, "after " + retryFor.toMillis() / 1000.0 + " s. Check the address and the cluster.");
-        }
-        backOff(task, failure, failures, Math.max(0, left));
+        TidingsException end = reasonToGiveUp(failure, ++failures, deadline);
+        if (end != null) throw end;
+        backOff(task, failure, failures, deadline == FOREVER ? FOREVER : Math.max(0, deadline - now()));
       }
       if (task.isWoken()) failures = 0;
-      boolean isLate = System.currentTimeMillis() - began > LONGEST_RETRY.toMillis();
-      if (isLate && attempt.query.type == Query.Type.PUBLISH && outcome == Outcome.UNKNOWN) {
-        throw giveUp(failure, "because a retry this late could store the message twice.");
-      }
-    }
-
-    private TidingsException giveUp(TidingsException failure, String why) {
-      return failure.as(Kind.UNAVAILABLE, failure.getMessage() + " Gave up " + why);
     }
   }
 
@@ -233,23 +246,30 @@ final class Transport {
     }
   }
 
-  /** Reports a failure, and waits for a random time, so that clients that fail together do not retry together. */
   private void backOff(Task task, TidingsException failure, int failures, long atMost) {
-    long advised = failure.retryAfter == null ? failure.advisedMillis : failure.retryAfter.toMillis();
+    pause(task, failure, Math.min(atMost, backoffMillis(failure, failures)));
+  }
+
+  /** Returns a random time, so that clients that fail together do not retry together. */
+  long backoffMillis(TidingsException failure, int failures) {
+    long advised = failure.waitMillis();
     long limit = Math.min(LONGEST_BACKOFF_MILLIS, FIRST_BACKOFF_MILLIS << Math.min((failures - 1) / nodes.size(), 16));
     // Retry-After says nothing about the other nodes, so they are tried first.
-    boolean obeys = advised > 0 && failures % nodes.size() == 0;
-    pause(task, failure, Math.min(atMost, obeys ? advised + random(advised) : random(limit)));
+    return advised > 0 && failures % nodes.size() == 0 ? advised + random(advised) : random(limit);
   }
 
   private void pause(Task task, TidingsException failure, long delay) {
+    reportRetry(failure, delay);
+    task.pause(delay);
+  }
+
+  void reportRetry(TidingsException failure, long delay) {
     LOG.log(Level.FINE, "{0} Retrying in {1} ms.", new Object[] {failure.getMessage(), delay});
     try {
       onRetry.accept(failure, Duration.ofMillis(delay));
     } catch (RuntimeException e) {
       LOG.log(Level.WARNING, "The onRetry function has failed.", e);
     }
-    task.pause(delay);
   }
 
   static long random(long limit) {
@@ -257,28 +277,29 @@ final class Transport {
   }
 
   /** One request to one node. */
-  private final class Attempt {
+  final class Attempt {
     final Query query;
     final int index = currentNode.get();
     int transmissions;
     private final Task task;
     private final HttpUrl node = nodes.get(index);
-    private Map<String, String> token = Collections.singletonMap("", "");
-    private Map<String, String> proofs = Collections.emptyMap();
 
     Attempt(Query query, Task task) {
       this.query = query;
       this.task = task;
     }
 
-    <T> T run(Reader<T> reader) {
-      Request request = request();
+    <T> T run(Proof proof, Reader<T> reader) {
+      Request request = request(proof);
       OkHttpClient client = http;
       boolean isStream = query.type == Query.Type.STREAM || query.type == Query.Type.CATCH_UP;
       try (Response response = isStream ? openStream(client, request) : execute(client, request)) {
-        if (!response.isSuccessful()) throw refusal(response);
+        boolean isAbsent = query.acceptsNotFound && response.code() == 404 && hasType(response, "problem+json");
+        if (!response.isSuccessful() && !isAbsent) throw refusal(response);
         if (EventStream.isStream(response)) hasReachedNode = true;
-        return reader.read(response);
+        T result = reader.read(response);
+        hasReachedNode = true;
+        return result;
       } catch (IOException e) {
         dropConnectionsAfter(e);
         throw explain(e);
@@ -318,48 +339,23 @@ final class Transport {
       }
     }
 
-    /** Returns whether a new attempt can have other credentials. */
-    boolean discardCredentials() {
-      if (tokens != null) tokens.discard(token);
-      if (grants != null) grants.discard(proofs);
-      return tokens != null || !proofs.isEmpty();
-    }
-
-    private Request request() {
+    private Request request(Proof proof) {
       HttpUrl.Builder url = node.newBuilder().addPathSegment("v1");
       for (String segment : query.path) url.addPathSegment(segment);
       query.parameters.forEach(url::addQueryParameter);
       Request.Builder request = new Request.Builder().url(url.build()).tag(Attempt.class, this);
       request.header("Accept", query.type.accept);
+      if (!proof.token.value.isEmpty()) request.header("Authorization", "Bearer " + proof.token.value);
 
-      if (tokens != null) token = tokens.get(TOKEN, task);
-      String bearer = token.get("");
-      // OkHttp checks this too, but its exception would contain the token.
-      if (!isPrintable(bearer)) {
-        throw new TidingsException(Kind.AUTHENTICATION, "The token has a character that no HTTP header can have.");
-      }
-      if (!bearer.isEmpty()) request.header("Authorization", "Bearer " + bearer);
-
-      List<String> presented = grants == null ? Collections.emptyList() : fetchGrants(new Claims(bearer));
-      JsonElement body = query.body;
+      List<String> presented = proof.grantValues();
       if (!presented.isEmpty() && query.path[0].equals("events")) {
         // A header has no room for many.
-        body.getAsJsonObject().add("grants", Fields.array(presented));
+        query.body.getAsJsonObject().add("grants", Fields.array(presented));
       } else if (!presented.isEmpty()) {
         request.header("Tidings-Grant", String.join(",", presented));
       }
-      if (body != null) request.post(RequestBody.create(JSON, body.toString().getBytes(UTF_8)));
-      return request.build();
-    }
-
-    private List<String> fetchGrants(Claims claims) {
-      List<String> topics = new ArrayList<>(query.topics);
-      topics.removeIf(topic -> !claims.needsGrant(topic, query.type == Query.Type.PUBLISH));
-      proofs = grants.get(topics, task);
-      if (!proofs.values().stream().allMatch(Transport::isPrintable)) {
-        throw new TidingsException(Kind.FORBIDDEN, "The grants function has returned something that is not a grant.");
-      }
-      return proofs.values().stream().filter(grant -> !grant.isEmpty()).collect(Collectors.toList());
+      byte[] body = query.body == null ? query.encodedBody : query.body.toString().getBytes(UTF_8);
+      return request.method(query.method, body == null ? null : RequestBody.create(JSON, body)).build();
     }
 
     private TidingsException refusal(Response response) throws IOException {
@@ -394,14 +390,21 @@ final class Transport {
     return e instanceof SSLException && NOT_TLS.matcher(String.valueOf(e.getMessage())).find();
   }
 
-  private static boolean isPrintable(String text) {
-    return text.chars().allMatch(c -> c >= ' ' && c <= '~');
+  static Fields json(Response response) throws IOException {
+    if (!hasType(response, "json")) throw new JsonParseException("The response is not JSON.");
+    return new Fields(response.body().string());
   }
 
-  static Fields json(Response response) throws IOException {
+  private static boolean hasType(Response response, String subtype) {
     MediaType type = response.body().contentType();
-    if (type == null || !type.subtype().equals("json")) throw new JsonParseException("The response is not JSON.");
-    return new Fields(response.body().string());
+    return type != null && type.subtype().equals(subtype);
+  }
+
+  /** Sends one query in the background, and retries it until the client's time for a call is over. */
+  <T> CompletableFuture<T> call(Query query, Reader<T> reader) {
+    threads.checkOpen();
+    long deadline = deadline();
+    return submit(threads::enqueue, task -> new Retries(task, deadline).send(() -> query, reader));
   }
 
   /** Runs a call in the background. Cancelling the future ends its request. */
@@ -433,7 +436,7 @@ final class Transport {
   }
 
   static TidingsException closed() {
-    return new TidingsException(Kind.UNAVAILABLE, "The call was cancelled by close(). Wait for its result first.");
+    return new TidingsException(Kind.UNAVAILABLE, "The client was closed during the call. Wait for the result first.");
   }
 
   /** With HTTP/2, a connection that has gone silent would stay in the pool, and get the next request too. */
@@ -448,7 +451,7 @@ final class Transport {
     old.evictAll();
   }
 
-  void checkConnection() {
+  void checkConnection(Runnable alsoWake) {
     List<Runnable> wakeUps = threads.tasks().stream().map(Task::wakeLater).collect(Collectors.toList());
     Task timer = new Task();
     threads.start(timer, () -> {
@@ -456,6 +459,7 @@ final class Transport {
       // On a healthy network, a request is answered meanwhile. The random part spreads devices that wake together.
       timer.sleep(500 + random(1_000));
       wakeUps.forEach(Runnable::run);
+      alsoWake.run();
     });
   }
 
