@@ -264,17 +264,13 @@ func (p *publisher) settleAnswers(b *batch, answers []publishAnswer) {
 			return verdict{succeed, nil, Receipt{Position: answer.Position, Cursor: answer.Cursor, Duplicate: answer.Duplicate}}
 		}
 		failure := answer.Error.asError(answer.Error.Status, b.node)
-		switch failure.Status {
-		case http.StatusFailedDependency:
+		switch {
+		case failure.Status == http.StatusFailedDependency: // The message before this one was not stored.
 			return verdict{sendAgain, failure, Receipt{}}
-		case http.StatusConflict:
-			failure.Kind = ErrTopicClosed
-			fallthrough
-		case http.StatusBadRequest, http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge:
-			m.uncertain = false // An earlier attempt has got the same answer, or this one would be a duplicate.
-		}
-		if failure.Kind == ErrUnavailable {
+		case failure.Kind == ErrUnavailable:
 			return verdict{retryLater, failure, Receipt{}}
+		case failure.Status == http.StatusConflict:
+			failure.Kind = ErrTopicClosed
 		}
 		return p.judgeRefusal(b, m, failure)
 	}))
@@ -282,6 +278,10 @@ func (p *publisher) settleAnswers(b *batch, answers []publishAnswer) {
 
 // judgeRefusal gives a message one more attempt if new credentials may allow it.
 func (p *publisher) judgeRefusal(b *batch, m *outgoing, failure *Error) verdict {
+	switch failure.Status {
+	case http.StatusBadRequest, http.StatusConflict, http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge:
+		m.uncertain = false // An earlier attempt has got the same response, or this one would be a duplicate.
+	}
 	isAboutAccess := failure.Status == http.StatusUnauthorized || failure.Status == http.StatusForbidden
 	used := proof{token: b.proof.token, grants: map[string]*credential{m.topic: b.proof.grants[m.topic]}}
 	if isAboutAccess && !m.renewed && p.client.renew(used) && !m.unstored {
@@ -380,7 +380,7 @@ func (p *publisher) backOff(failures []topicFailure) {
 	)
 	for _, f := range failures {
 		t := f.topic
-		t.failures++
+		t.failures, t.lastFailure = t.failures+1, f.cause
 		t.enter(topicBackingOff)
 		p.expire(t, f.cause, t.failures)
 		if t.messages.Len() == 0 {

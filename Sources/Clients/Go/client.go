@@ -1,8 +1,9 @@
 // Package tidings is the client for the Tidings publish/subscribe server.
 //
 // A [Client] retries publishes without storing a message twice, fails over to another node, and renews its token. A
-// [Subscription] delivers each stored message once and in order, however often its connection breaks. [Client.Work]
-// runs the jobs of a consumer group, and a [Signer] creates the tokens and grants of your users.
+// [Subscription] delivers each stored message once and in order, however often its connection breaks, and a [State] is
+// a map of current values that stays equal to the cluster's. [Client.Work] runs the jobs of a consumer group, and a
+// [Signer] creates the tokens and grants of your users.
 //
 // Errors have a kind that [errors.Is] finds, such as [ErrForbidden], and details in [Error].
 package tidings
@@ -161,6 +162,16 @@ func both(ctx, other context.Context) (context.Context, context.CancelFunc) {
 	return ctx, func() {
 		stop()
 		cancel(nil)
+	}
+}
+
+// lifeFrom returns the context of a subscription or a state. It has the values of ctx, and ends with the client.
+func (c *Client) lifeFrom(ctx context.Context) (context.Context, context.CancelCauseFunc) {
+	ctx, release := both(context.WithoutCancel(ctx), c.life)
+	life, end := context.WithCancelCause(ctx)
+	return life, func(cause error) {
+		end(cause)
+		release()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -90,12 +91,14 @@ func TestCloseEndsEveryCallAndLeavesNoGoroutine(t *testing.T) {
 	}})
 	must(healthy.Publish(t.Context(), t.Name(), nil, nil))
 	must(healthy.Subscribe(t.Context(), []string{t.Name()}, &SubscribeOptions{Start: Earliest()})) // never read or closed
+	must(healthy.State(t.Context(), t.Name(), nil))
 	quiet := must(healthy.Subscribe(t.Context(), []string{t.Name()}, nil))
 
 	calls := []func() error{
 		func() error { _, err := quiet.Next(t.Context()); return err },
 		func() error { _, err := unreachable.Publish(t.Context(), "a", nil, nil); return err },
 		func() error { _, err := unreachable.Subscribe(t.Context(), []string{"a"}, nil); return err },
+		func() error { _, err := unreachable.State(t.Context(), "a", nil); return err },
 		func() error { _, err := signingIn.History(t.Context(), "a", nil); return err },
 	}
 	results := make(chan error)
@@ -184,16 +187,18 @@ func TestATokenFunctionCanFailPanicOrHang(t *testing.T) {
 		"fails":       {func(context.Context) (string, error) { return "", broken }, []error{ErrUnavailable, broken}},
 		"panics":      {func(context.Context) (string, error) { panic("oops") }, []error{ErrUnavailable}},
 		"signs out":   {func(context.Context) (string, error) { return "", ErrAuthentication }, []error{ErrAuthentication}},
-		"ignores ctx": {func(context.Context) (string, error) { select {} }, []error{context.DeadlineExceeded}},
+		"ignores ctx": {func(context.Context) (string, error) { select {} }, []error{context.Canceled}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			limit := patience
-			if c.want[0] == context.DeadlineExceeded {
-				limit = 50 * time.Millisecond
-			}
-			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			_, err := connect(t, Config{Token: c.token, RetryFor: 100 * time.Millisecond}).Publish(ctx, "a", nil, nil)
+			token := func(own context.Context) (string, error) {
+				if c.want[0] == context.Canceled {
+					cancel()
+				}
+				return c.token(own)
+			}
+			_, err := connect(t, Config{Token: token, RetryFor: 100 * time.Millisecond}).Publish(ctx, "a", nil, nil)
 			for _, kind := range c.want {
 				expectError(t, err, kind)
 			}
@@ -219,13 +224,113 @@ func TestNoPayloadStopsASubscription(t *testing.T) {
 	}
 }
 
-func TestARefusedChangeKeepsTheFilters(t *testing.T) {
+func TestRemoveDiscardsWhatIsNotTakenYet(t *testing.T) {
 	client := connect(t, Config{})
-	s := must(client.Subscribe(t.Context(), []string{t.Name()}, nil))
-	must(client.Publish(t.Context(), t.Name(), []byte("kept"), nil))
-	_, err := s.SetFilters(t.Context(), []string{"a/#/b"})
-	expectError(t, err, ErrInvalidRequest)
-	expectNext(t, s, "kept")
+	left, kept := t.Name()+"/left", t.Name()+"/kept"
+	must(client.Publish(t.Context(), left, []byte("unwanted"), nil))
+	s := must(client.Subscribe(t.Context(), nil, nil))
+	must(s.Add(t.Context(), left, Last(1)))
+	must(s.Add(t.Context(), kept, Latest()))
+	s.Remove(left)
+	must(client.Publish(t.Context(), kept, []byte("wanted"), nil))
+	expectNext(t, s, "wanted")
+}
+
+func TestAnAddEndsWithItsContextOrAfterRetryFor(t *testing.T) {
+	hanging := func(ctx context.Context, _ []string) (map[string]string, error) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	s := must(connect(t, Config{Grants: hanging, RetryFor: 50 * time.Millisecond}).Subscribe(t.Context(), nil, nil))
+	_, err := s.Add(t.Context(), "late", Latest())
+	expectError(t, err, ErrUnavailable)
+
+	s = must(connect(t, Config{Grants: hanging}).Subscribe(t.Context(), nil, nil))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err = s.Add(ctx, "cancelled", Latest())
+	expectError(t, err, context.Canceled)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.filters) > 0 {
+		t.Errorf("the subscription still has %v", namesOf(s.filters))
+	}
+}
+
+func TestPublishWaitsForRoomInTheQueueAndPublishAsyncDoesNot(t *testing.T) {
+	signedIn := make(chan struct{})
+	client := connect(t, Config{Token: func(context.Context) (string, error) {
+		<-signedIn
+		return "", nil
+	}})
+	ctx, withdraw := context.WithCancel(t.Context())
+	client.PublishAsync(ctx, t.Name(), nil, nil)
+	client.publisher.update(func() { // as if the message had 32 MiB
+		client.publisher.topics[t.Name()].front().cost, client.publisher.bytes = maxQueueBytes, maxQueueBytes
+	})
+	_, err := client.PublishAsync(t.Context(), t.Name(), nil, nil).Wait(t.Context())
+	expectError(t, err, ErrQueueFull)
+
+	published := make(chan error)
+	go func() { _, err := client.Publish(t.Context(), t.Name(), []byte("patient"), nil); published <- err }()
+	eventually(t, "the call to wait", func() (waits bool) {
+		client.publisher.update(func() { waits = client.publisher.awaitingRoom.Len() == 1 })
+		return waits
+	})
+	withdraw()
+	close(signedIn)
+	if err := <-published; err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAMessageThatSpoilsItsRequestFailsAlone(t *testing.T) {
+	queued := make(chan struct{})
+	strict := &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+		if !bytes.Contains(must(io.ReadAll(must(r.GetBody()))), []byte("spoils")) {
+			return http.DefaultTransport.RoundTrip(r)
+		}
+		r = r.Clone(r.Context())
+		r.Body, r.GetBody, r.ContentLength = io.NopCloser(strings.NewReader("[")), nil, 1
+		return http.DefaultTransport.RoundTrip(r)
+	})}
+	client := connect(t, Config{HTTPClient: strict, Token: func(context.Context) (string, error) {
+		<-queued
+		return "", nil
+	}})
+	var results []*PublishResult
+	for _, text := range []string{"before", "spoils", "after"} {
+		results = append(results, client.PublishAsync(t.Context(), t.Name(), []byte(text), nil))
+	}
+	close(queued)
+	for i, want := range []error{nil, ErrInvalidRequest, nil} {
+		_, err := results[i].Wait(t.Context())
+		expectError(t, err, want)
+	}
+}
+
+func TestASlowReaderOfAStateGetsOnlyTheDifference(t *testing.T) {
+	client := connect(t, Config{})
+	kept, fleeting := t.Name()+"/kept", t.Name()+"/fleeting"
+	state := must(client.State(t.Context(), t.Name()+"/+", nil))
+	must(client.Set(t.Context(), fleeting, []byte("never seen"), nil))
+	must(client.Set(t.Context(), kept, []byte("old"), nil))
+	must(client.Clear(t.Context(), fleeting, nil))
+	must(client.Set(t.Context(), kept, []byte("new"), &PublishOptions{Properties: map[string][]string{"to": {"a&b+é"}}}))
+	eventually(t, "the newest value", func() bool { return string(orZero(state.Get(kept)).Data) == "new" })
+
+	var seen []string
+	for change := range state.Changes(t.Context()) {
+		if seen = append(seen, string(orZero(change.Value).Data)); change.IsComplete {
+			break
+		}
+	}
+	if !slices.Equal(seen, []string{"new", ""}) {
+		t.Errorf("got the changes %q, want the new value and then completeness", seen)
+	}
+	if got := must(client.Get(t.Context(), kept)).Message.Properties["to"]; !slices.Equal(got, []string{"a&b+é"}) {
+		t.Errorf("got the property %q", got)
+	}
 }
 
 func TestAChangeThatALimitRefusesFailsAndKeepsTheFilters(t *testing.T) {
@@ -238,7 +343,7 @@ func TestAChangeThatALimitRefusesFailsAndKeepsTheFilters(t *testing.T) {
 	client := connect(t, Config{HTTPClient: atLimit})
 	s := must(client.Subscribe(t.Context(), []string{t.Name()}, nil))
 	must(client.Publish(t.Context(), t.Name(), []byte("kept"), nil))
-	_, err := s.SetFilters(t.Context(), []string{"other"})
+	_, err := s.Add(t.Context(), "other", Latest())
 	expectError(t, err, ErrLimit)
 	expectNext(t, s, "kept")
 }
@@ -250,7 +355,7 @@ func TestAChangeKeepsTheGapWithWhichASubscriptionHasStarted(t *testing.T) {
 		must(client.Publish(t.Context(), t.Name(), []byte(text(n)), nil))
 	}
 	s := must(client.Subscribe(t.Context(), []string{t.Name()}, &SubscribeOptions{Start: Last(5)}))
-	must(s.SetFilters(t.Context(), []string{t.Name(), "other"}))
+	must(s.Add(t.Context(), "other", Latest()))
 	if _, err := s.Next(t.Context()); !errors.As(err, new(*GapError)) {
 		t.Fatalf("got the error %v, want a gap", err)
 	}
@@ -276,7 +381,8 @@ func TestGoroutinesShareASubscriptionWhileItsFiltersChange(t *testing.T) {
 	}
 	for n := range count {
 		must(client.Publish(t.Context(), t.Name(), []byte{byte(n)}, nil))
-		must(s.SetFilters(t.Context(), []string{t.Name(), fmt.Sprint("other/", n)}))
+		must(s.Add(t.Context(), fmt.Sprint("other/", n), Latest()))
+		s.Remove(fmt.Sprint("other/", n-1))
 	}
 	eventually(t, "the last message", func() bool { return received[count-1].Load() > 0 })
 	s.Close()

@@ -131,6 +131,12 @@ func (c *credentialCache) lookUp(ctx context.Context, topic string) *credential 
 	return c.entries[topic]
 }
 
+func (c *credentialCache) isFetching(topic string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.entries[topic] != nil && !c.entries[topic].isDone()
+}
+
 // await returns the error of the application's function, if it has failed.
 func (c *credentialCache) await(ctx context.Context, entry *credential) error {
 	select {
@@ -256,11 +262,13 @@ func (p proof) grantValues() []string {
 
 // The claims are what the client reads of a token or a grant. Only the node verifies them.
 type claims struct {
-	// renewAt is zero if the token is not a JWT, has no expiry, or seems expired because this machine's clock is wrong.
+	// The times are zero if the token is not a JWT, has no expiry, or seems expired because this machine's clock is wrong.
 	// The node's refusal then causes the renewal.
-	renewAt            time.Time
+	renewAt, expiry    time.Time
 	readable, writable []string
 }
+
+func (c claims) hasExpired() bool { return !c.expiry.IsZero() && time.Now().After(c.expiry) }
 
 func readClaims(token string) claims {
 	_, rest, _ := strings.Cut(token, ".")
@@ -281,7 +289,7 @@ func readClaims(token string) claims {
 	}
 	expiry := time.UnixMilli(int64(fields.Exp * 1000))
 	if left := time.Until(expiry); left > 0 {
-		c.renewAt = expiry.Add(-min(renewBefore, left/2))
+		c.renewAt, c.expiry = expiry.Add(-min(renewBefore, left/2)), expiry
 	}
 	return c
 }

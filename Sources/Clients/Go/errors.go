@@ -2,6 +2,7 @@ package tidings
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -13,7 +14,7 @@ var (
 	// ErrUnavailable means that no node has accepted the request within [Config.RetryFor]. It can succeed later.
 	ErrUnavailable = errors.New("tidings: unavailable")
 	// ErrLimit means that the user has reached a rate limit, and must wait for [Error.RetryAfter], or that a limit
-	// leaves no room for the new filters of [Subscription.SetFilters].
+	// leaves no room for the filter of [Subscription.Add].
 	ErrLimit = errors.New("tidings: limit reached")
 	// ErrAddress means that the address is not that of a Tidings node, or that its certificate is not trusted.
 	ErrAddress = errors.New("tidings: wrong address")
@@ -35,6 +36,10 @@ var (
 	ErrNotSent = errors.New("tidings: not sent")
 	// ErrQueueFull means that a message was not published, because 32 MiB of messages are waiting to be sent.
 	ErrQueueFull = errors.New("tidings: queue is full")
+	// ErrTooLarge means that the current values of a filter do not fit into [StateOptions.MaxBytes].
+	ErrTooLarge = errors.New("tidings: too many values")
+	// ErrInvalidValue means that [Message.Decode] has found other data than the expected JSON.
+	ErrInvalidValue = errors.New("tidings: invalid value")
 	// ErrClosed means that your program has closed the client or the subscription.
 	ErrClosed = errors.New("tidings: closed")
 )
@@ -47,7 +52,7 @@ type Error struct {
 	Detail string
 	// Status is the HTTP status, or 0 if there was no response.
 	Status int
-	// Topics are the refused filters of a subscription, if the node has listed them.
+	// Topics has the refused filter of a subscription.
 	Topics []string
 	// RetryAfter is how long the node has asked the client to wait.
 	RetryAfter time.Duration
@@ -57,8 +62,9 @@ type Error struct {
 	// Key is the idempotency key of a failed publish.
 	Key string
 
-	cause   error
-	limited bool // RetryAfter is that of the user's limit, so another node would say the same
+	cause    error
+	refusals []refusal // if the node has refused all filters of a request
+	limited  bool      // RetryAfter is that of the user's limit, so another node would say the same
 }
 
 func (e *Error) Error() string { return fmt.Sprintf("%v: %s", e.Kind, e.Detail) }
@@ -76,10 +82,13 @@ func errorf(kind error, format string, args ...any) *Error {
 	return &Error{Kind: kind, Detail: err.Error(), cause: errors.Unwrap(err)}
 }
 
-// isNotFound reports whether a node has said that something does not exist. Another server's 404 is an ErrAddress.
-func isNotFound(err error) bool {
-	var failure *Error
-	return errors.As(err, &failure) && failure.Kind == ErrInvalidRequest && failure.Status == http.StatusNotFound
+// interrupted is the error of a call whose context has ended. It tells what the call was struggling with.
+func interrupted(ctx context.Context, last *Error) *Error {
+	failure := *cmp.Or(last, &Error{Detail: "No node has responded yet."})
+	if failure.Kind = ctx.Err(); errors.Is(context.Cause(ctx), ErrClosed) {
+		failure.Kind, failure.cause = ErrClosed, nil
+	}
+	return &failure
 }
 
 func notANode(node string) *Error {
@@ -93,6 +102,17 @@ type problem struct {
 	Outcome    string
 	Topics     []string
 	RetryAfter uint32
+	Refused    []refusal
+}
+
+// A refusal names a filter that a node has left out of a request.
+type refusal struct {
+	Topic, Detail string
+	Status        int
+}
+
+func (r refusal) asError() *Error {
+	return problem{Detail: r.Detail}.asError(r.Status, "The node")
 }
 
 func (p problem) asError(status int, node string) *Error {
@@ -102,6 +122,7 @@ func (p problem) asError(status int, node string) *Error {
 		Topics:     p.Topics,
 		RetryAfter: time.Duration(p.RetryAfter) * time.Second,
 		limited:    p.RetryAfter > 0,
+		refusals:   p.Refused,
 	}
 	switch {
 	case status == http.StatusRequestTimeout, status == http.StatusTooEarly, status == http.StatusTooManyRequests:

@@ -15,7 +15,7 @@ type HistoryOptions struct {
 	Limit int
 	// Before is the position of the oldest message that you have. Use it to scroll back.
 	Before string
-	// UpTo is the cursor with which a subscription to the topic has started, or that [Subscription.SetFilters] has
+	// UpTo is the cursor with which a subscription to the topic has started, or that [Subscription.Add] has
 	// returned. The history then ends exactly where that subscription begins.
 	UpTo string
 }

@@ -1,7 +1,6 @@
 package tidings
 
 import (
-	"context"
 	"slices"
 	"sync"
 )
@@ -12,19 +11,39 @@ const (
 	inboxBytes = 4 << 20
 )
 
-// An item is a message or a gap.
+// An item is a message, a gap, or the loss of a filter.
 type item struct {
 	message *Message
 	gap     *GapError
+	refusal *Error
 	cursor  string // of the subscription, once the application has taken the item
 	size    int
+}
+
+// at returns the item with its cursor.
+func (it item) at(cursor string) item {
+	if it.cursor = cursor; it.gap != nil {
+		it.gap.Cursor = cursor
+	} else {
+		it.message.Cursor = cursor
+	}
+	return it
+}
+
+// narrowTo leaves only these filters in a gap, and reports whether the item concerns any of them.
+func (it *item) narrowTo(filters []*filter) bool {
+	if it.gap == nil {
+		return anyMatches(filters, it.message.Topic)
+	}
+	names := namesOf(filters)
+	it.gap.Topics = slices.DeleteFunc(it.gap.Topics, func(name string) bool { return !slices.Contains(names, name) })
+	return len(it.gap.Topics) > 0
 }
 
 // An inbox holds what a subscription has received, until the application takes it.
 type inbox struct {
 	mu     sync.Mutex
 	items  []item
-	kept   int // the number of items at the front that rewind leaves
 	bytes  int
 	cursor string // after the last item that was taken
 	end    error  // follows the items
@@ -46,19 +65,21 @@ func newInbox(cursor string) *inbox {
 	return &inbox{cursor: cursor, filled: make(signal, 1), drained: make(signal, 1)}
 }
 
-func (b *inbox) put(items ...item) {
+func (b *inbox) put(it item) { b.putAll([]item{it}, it.cursor) }
+
+// putAll also moves the cursor that follows everything in the inbox.
+func (b *inbox) putAll(items []item, cursor string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, it := range items {
 		b.items, b.bytes = append(b.items, it), b.bytes+it.size
+		b.filled.send()
 	}
-	b.filled.send()
+	b.advance(cursor)
 }
 
-// advance moves the cursor that follows everything in the inbox.
+// advance expects the lock.
 func (b *inbox) advance(cursor string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
 	if len(b.items) == 0 {
 		b.cursor = cursor
 	} else {
@@ -73,25 +94,21 @@ func (b *inbox) finish(err error) {
 	b.filled.send()
 }
 
-// keep protects the present items from rewind. No cursor leads back to the retained messages or the gap with which a
-// stream has started.
-func (b *inbox) keep() {
+// purge discards items as if the application had taken them.
+func (b *inbox) purge(isUnwanted func(*item) bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.kept = len(b.items)
-}
-
-// rewind forgets all that a node can send again, and returns the cursor from which it does.
-func (b *inbox) rewind() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.items = slices.Delete(b.items, b.kept, len(b.items))
-	b.bytes, b.end = 0, nil
-	cursor := b.cursor
-	for _, it := range b.items {
-		b.bytes, cursor = b.bytes+it.size, it.cursor
+	all := b.items
+	b.items = nil
+	for _, it := range all {
+		if isUnwanted(&it) {
+			b.bytes -= it.size
+			b.advance(it.cursor)
+		} else {
+			b.items = append(b.items, it)
+		}
 	}
-	return cursor
+	b.drained.send()
 }
 
 // take returns the next item, or the error that follows the last one. Both are zero if the caller must wait for filled.
@@ -107,7 +124,6 @@ func (b *inbox) take() (item, error) {
 	it := b.items[0]
 	b.items[0] = item{}
 	b.items, b.bytes, b.cursor = b.items[1:], b.bytes-it.size, it.cursor
-	b.kept = max(b.kept-1, 0)
 	b.drained.send()
 	return it, nil
 }
@@ -122,16 +138,4 @@ func (b *inbox) holdsLessThan(items int) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.items) < items && b.bytes < inboxBytes
-}
-
-// awaitRoom waits until fewer than this many items are left, and reports whether that has happened before ctx ended.
-func (b *inbox) awaitRoom(ctx context.Context, items int) bool {
-	for !b.holdsLessThan(items) {
-		select {
-		case <-b.drained:
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
 }

@@ -38,13 +38,17 @@ type Message struct {
 	CorrelationData []byte
 }
 
-// Decode stores the message's JSON in the value that v points to. A failure does not affect the subscription.
+// Decode stores the message's JSON in the value that v points to. A failure is [ErrInvalidValue], and does not affect
+// the subscription or the state.
 func (m *Message) Decode(v any) error {
 	if err := json.Unmarshal(m.Data, v); err != nil {
-		return fmt.Errorf("tidings: decoding message %s of %s: %w", m.Position, m.Topic, err)
+		return errorf(ErrInvalidValue, "Cannot decode message %s of %s: %w.", m.Position, m.Topic, err)
 	}
 	return nil
 }
+
+// cost is what a message counts towards a limit of memory.
+func (m *Message) cost() int { return len(m.Data) + len(m.Topic) + messageOverhead }
 
 // A GapError says that messages may be missing, for example because they expired while the subscriber was away. The
 // subscription continues with the next available message. If you build state from messages, load that state again.
@@ -67,10 +71,10 @@ func (e *GapError) Error() string {
 
 // An envelope is a message as a node sends it.
 type envelope struct {
-	Topic, Type, Sender, Position, ResponseTopic string
+	Topic, Type, Sender, Position, ResponseTopic, TTL string
 
 	Time             time.Time
-	Retained         bool
+	Retained, Retain bool
 	Attempt          int
 	Data             json.RawMessage
 	Bytes            []byte `json:"data_base64"`

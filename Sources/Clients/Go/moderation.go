@@ -12,11 +12,13 @@ import (
 // It returns false if the topic has no such message. That is also the result of a retry whose first response was lost.
 func (c *Client) RemoveMessage(ctx context.Context, topic, position string) (bool, error) {
 	path := "/v1/history?" + encodeQuery(url.Values{"topic": {topic}, "position": {position}})
-	err := c.call(ctx, request{method: http.MethodDelete, path: path}, &struct{}{})
-	if isNotFound(err) {
-		return false, nil
-	}
-	return err == nil, err
+	existed := false
+	err := c.do(ctx, request{method: http.MethodDelete, path: path, acceptsNotFound: true}, func(res *response) error {
+		res.close()
+		existed = res.StatusCode != http.StatusNotFound
+		return nil
+	})
+	return existed, err
 }
 
 // RemoveFromRoom revokes the grants that a user has for a topic, on all nodes. With "rooms/7/#", it also revokes those

@@ -15,7 +15,7 @@ const (
 	maxRetryRequests   = 2                      // of those, so that a shard that is down leaves room for the others
 	slowRequest        = 100 * time.Millisecond // after which the next request does not wait for this one
 	maxQueueBytes      = 32 << 20
-	messageOverhead    = 512 // what a message counts in the queue, besides its payload and topic
+	messageOverhead    = 512 // what a message counts in memory, besides its payload and topic
 	maxUnstoredWait    = time.Second
 	unstoredPause      = 250 * time.Millisecond
 )
@@ -53,12 +53,13 @@ const (
 
 // A topicQueue has the messages of one topic in the order of their calls. It is in at most one request at a time.
 type topicQueue struct {
-	name     string
-	messages list.List
-	state    topicState
-	changes  int // of the state, so that a timer can tell that its wait is over already
-	failures int // attempts since the last success
-	since    time.Time
+	name        string
+	messages    list.List
+	state       topicState
+	changes     int // of the state, so that a timer can tell that its wait is over already
+	failures    int // attempts since the last success
+	since       time.Time
+	lastFailure *Error
 }
 
 func (t *topicQueue) enter(state topicState) {
@@ -238,8 +239,23 @@ func (p *publisher) cancel(m *outgoing) {
 	case m.inFlight || m.uncertain:
 		p.report(m, Receipt{}, errorf(m.ctx.Err(), "The message was already on its way, and may be stored.").maybeStored())
 	default:
-		p.finish(m, Receipt{}, errorf(m.ctx.Err(), "The message was not sent."))
+		p.finish(m, Receipt{}, errorf(m.ctx.Err(), "The message was not published. %s", p.obstacle(m)))
 	}
+}
+
+// obstacle says why a message is still waiting.
+func (p *publisher) obstacle(m *outgoing) string {
+	switch t := m.queue; {
+	case t == nil:
+		return queueFull().Detail
+	case t.failures > 0 && t.lastFailure != nil:
+		return t.lastFailure.Detail
+	case t.state == topicAwaitingGrant:
+		return "The grants function has not returned yet."
+	case p.client.tokens.isFetching(tokenKey):
+		return "The token function has not returned yet."
+	}
+	return "It was waiting for earlier messages."
 }
 
 func (p *publisher) close() {

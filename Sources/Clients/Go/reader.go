@@ -1,215 +1,424 @@
 package tidings
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
-	"net/http"
 	"slices"
-	"strings"
 	"time"
 )
 
-// stallTimeout is how long a full inbox keeps its connection, if the application takes nothing.
-const stallTimeout = 2 * time.Second
-
-// Reasons to end a stream that are not failures.
-var (
-	errRevoked = errors.New("the access to a topic was revoked")
-	errStalled = errors.New("the application takes no messages")
+const (
+	stallTimeout = 2 * time.Second // for which a full inbox keeps its connection, if the application takes nothing
+	maxGrantWait = time.Second     // after which the other filters continue without the one whose grant is missing
 )
 
-// A query has the parameters of /v1/events.
-type query struct {
-	Topics   []string `json:"topics"`
-	Added    []string `json:"added,omitempty"`
-	Format   string   `json:"format,omitempty"`
-	Cursor   string   `json:"cursor,omitempty"`
-	Since    string   `json:"since,omitempty"`
-	Last     *int     `json:"last,omitempty"`
-	Retained bool     `json:"retained,omitempty"`
-	Newest   bool     `json:"newest,omitempty"`
-	Consumer string   `json:"consumer,omitempty"`
-	Ack      string   `json:"ack,omitempty"`
-	Limit    int      `json:"limit,omitempty"`
-	Grants   []string `json:"grants,omitempty"`
+// A plan is one request of a subscription. The kept filters catch up first, and then the node sends the start of the
+// added ones, which is held back until it is complete. So a stream can break anywhere, and nothing must be undone.
+type plan struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	query  query
+	proof  proof
+
+	kept, added []*filter
+	isAlone     bool // The inbox is full, so the kept filters are not in the request.
+	isOutdated  bool // The stream has a filter that the application has removed.
+
+	refusals   []refusal
+	isAccepted bool // All refusals have arrived.
+	isHolding  bool
+	held       []item
+	heldBytes  int
 }
 
-func (q query) withFilters(filters []string) query {
-	q.Added = slices.DeleteFunc(slices.Clone(filters), func(filter string) bool {
-		return slices.Contains(q.Topics, filter) && !slices.Contains(q.Added, filter)
+func (p *plan) has(f *filter) bool { return slices.Contains(p.kept, f) || slices.Contains(p.added, f) }
+
+// withdraw takes a filter out of the present request. It expects the lock.
+func (s *Subscription) withdraw(f *filter) {
+	if p := s.plan; p != nil {
+		isIt := func(other *filter) bool { return other == f }
+		wasAdded := slices.Contains(p.added, f)
+		p.kept, p.added = slices.DeleteFunc(p.kept, isIt), slices.DeleteFunc(p.added, isIt)
+		// Unless the node has refused it, the node would still send its messages.
+		p.isOutdated = p.isOutdated || wasAdded && !slices.ContainsFunc(p.refusals, func(r refusal) bool { return r.Topic == f.name })
+	}
+}
+
+// reconsider ends a stream that no longer has the right filters. One that is adding filters finishes that first, or
+// frequent calls of Add would keep each other from succeeding. It expects the lock.
+func (s *Subscription) reconsider() {
+	s.changed.send()
+	if p := s.plan; p != nil && len(p.added) == 0 && (p.isOutdated || p.isAlone || len(s.nextAdded()) > 0) {
+		p.cancel()
+	}
+}
+
+// nextAdded returns the first filter that is ready, and all others with the same start. It expects the lock.
+func (s *Subscription) nextAdded() []*filter {
+	if s.cursor == "" && slices.ContainsFunc(s.filters, isKept) {
+		return nil // A request has only one start, and the filters of Subscribe still need theirs.
+	}
+	ready := s.selectFilters(func(f *filter) bool { return isAwaited(f) || f.state == filterReady && !s.isStalled })
+	if len(ready) == 0 {
+		return nil
+	}
+	start := ready[0].start
+	return slices.DeleteFunc(ready, func(f *filter) bool { return !f.start.equals(start) })
+}
+
+func isKept(f *filter) bool    { return f.state == filterKept }
+func isAwaited(f *filter) bool { return f.state == filterReady && f.joinedAt == 0 }
+
+// run reads one stream after another, until the subscription ends.
+func (s *Subscription) run() {
+	for !s.isEnded() {
+		if p := s.makePlan(); p != nil {
+			s.follow(p)
+			p.cancel()
+			continue
+		}
+		select {
+		case <-s.changed:
+		case <-s.inbox.drained:
+		case <-s.running.Done():
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.finish(ErrClosed)
+}
+
+// makePlan returns nil if the subscription needs no stream at the moment.
+func (s *Subscription) makePlan() *plan {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.plan = nil
+	if s.isStalled {
+		s.isStalled = !s.inbox.holdsLessThan(1)
+	} else {
+		s.isStalled = !s.inbox.holdsLessThan(inboxItems) && slices.ContainsFunc(s.filters, isAwaited)
+	}
+	p := &plan{added: s.nextAdded(), isAlone: s.isStalled}
+	if s.isStalled {
+		s.connection.enter(CatchingUp)
+	} else if p.kept = s.selectFilters(isKept); len(p.kept) == 0 && len(p.added) > 0 && p.added[0].isSetAside() {
+		// Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
+		s.keep(p.added, "")
+		s.moveTo(p.added[0].start.cursor)
+		p.kept, p.added, s.allClosed = p.added, nil, false
+	}
+	if len(p.added) == 0 && (len(p.kept) == 0 || s.allClosed) {
+		switch {
+		case s.isStalled:
+		case slices.ContainsFunc(s.filters, func(f *filter) bool { return f.isSetAside() || f.isInitial && !isKept(f) }):
+			s.connection.enter(Connecting)
+		default:
+			s.connection.enter(Live)
+		}
+		return nil
+	}
+
+	q := query{Topics: namesOf(slices.Concat(p.kept, p.added)), Added: namesOf(p.added), Newest: s.options.Newest}
+	if len(p.kept) > 0 {
+		q.Cursor = s.cursor
+	}
+	switch {
+	case len(p.added) > 0:
+		start := p.added[0].start
+		q.AddedCursor, q.Last, q.Retained = start.cursor, start.last, start.retained
+	case s.cursor == "" && s.options.Consumer != "":
+		// Once there is a cursor, it replaces the consumer, which would begin at its last acknowledgement again.
+		q.Consumer, q.Ack = s.options.Consumer, "explicit"
+	case s.cursor == "":
+		// A stream that breaks before its first cursor sends all retained messages again.
+		start := s.options.Start
+		q.Since, q.Last, q.Retained, p.isHolding = start.since, start.last, start.retained, true
+	}
+	q.SkipRefused = s.options.Consumer == ""
+	p.query, s.plan, s.allClosed = q, p, false
+	p.ctx, p.cancel = context.WithCancel(s.running)
+	return p
+}
+
+// follow reads the stream of a plan to its end, and waits until the next one is due.
+func (s *Subscription) follow(p *plan) {
+	s.mu.Lock()
+	r := request{
+		forever: !slices.ContainsFunc(p.kept, func(f *filter) bool { return !isClosed(f.settled) }),
+		grows:   slices.ContainsFunc(p.added, func(f *filter) bool { return !f.isInitial }),
+		prove:   func(ctx context.Context) (proof, error) { return s.prove(ctx, p) },
+	}
+	from := s.cursor
+	s.mu.Unlock()
+
+	stream, err := s.connection.open(p.ctx, p.query, r)
+	if stream == nil {
+		s.handleNoStream(p, err)
+		return
+	}
+	if s.options.Consumer != "" {
+		s.mu.Lock()
+		s.keep(p.kept, "") // Its stream may stay silent.
+		s.mu.Unlock()
+	}
+	err = s.connection.read(p.ctx, stream, func(e event) error {
+		if err := s.handle(p, e); err != nil {
+			return err
+		}
+		return s.awaitRoom(p)
 	})
-	q.Topics = slices.Clone(filters)
-	return q
+	s.mu.Lock()
+	hasProgressed := s.cursor != from
+	s.mu.Unlock()
+	s.connection.recoverFrom(p.ctx, stream, err, hasProgressed)
 }
 
-// A reader fills the inbox of a subscription from one stream after another. One goroutine uses it at a time.
-type reader struct {
-	client *Client
-	inbox  *inbox
-	query  query   // continues after the last event in the inbox
-	stream *stream // nil between two connections
+// prove gives a request the grants that the application returns in time. The node refuses the filters without one,
+// unless a rule allows them, and they are then set aside.
+func (s *Subscription) prove(ctx context.Context, p *plan) (result proof, err error) {
+	if p.query.Cursor == "" && len(p.query.Added) == 0 || !p.query.SkipRefused {
+		p.proof, err = s.client.prove(ctx, p.query.Topics) // No filter could be set aside.
+		return p.proof, err
+	}
+	if result, err = s.client.prove(ctx, nil); err != nil {
+		return result, err
+	}
+	for _, name := range p.query.Topics {
+		result.grants[name] = s.client.grantFor(ctx, name, result.token.claims.readable)
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxGrantWait)
+	defer cancel()
+	for _, grant := range result.grants {
+		select {
+		case <-grant.done:
+		case <-ctx.Done():
+		}
+	}
 
-	isChange   bool // SetFilters waits for this reader, and can return to the previous one.
-	allClosed  bool
-	caughtUp   bool // The next stream must not be compressed, or a busy topic would never become live.
-	expectsEnd bool // The node ends this stream for a reason that only concerns this client.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	p.proof = proof{result.token, map[string]*credential{}}
+	for _, f := range slices.Concat(p.kept, p.added) {
+		switch grant := result.grants[f.name]; {
+		case grant.isDone() && grant.err == nil:
+			f.grant, p.proof.grants[f.name] = grant, grant
+		case f.grant != nil && !f.grant.claims.hasExpired():
+			p.proof.grants[f.name] = f.grant
+		}
+	}
+	return p.proof, nil
 }
 
-// run returns io.EOF when all topics are closed, or the error that has ended the subscription.
-func (r *reader) run(ctx context.Context) error {
-	failures := 0
-	for {
-		if r.stream == nil && !r.allClosed {
-			if err := r.connect(ctx, true); err != nil {
-				return err
+// handleNoStream acts on a request that has failed for good, or has found all its topics closed.
+func (s *Subscription) handleNoStream(p *plan, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	failure := new(Error)
+	switch {
+	case p.ctx.Err() != nil:
+	case err == nil:
+		s.keep(p.kept, s.cursor)
+		if s.allClosed = true; !s.isOpenEnded && len(p.kept) == len(s.filters) {
+			s.finish(io.EOF)
+		}
+	case errors.As(err, &failure) && len(failure.refusals) > 0:
+		p.refusals = failure.refusals
+		_ = s.applyRefusals(p, p.refusals) // The next request follows anyway.
+	case len(p.query.Added) > 0 && (failure.Kind == ErrLimit || failure.Kind == ErrInvalidRequest):
+		// The kept filters have worked without the added ones.
+		var returning []*filter
+		for _, f := range slices.Clone(p.added) {
+			if own := *failure; f.isSetAside() && failure.Kind == ErrLimit {
+				returning = append(returning, f)
+			} else {
+				s.lose(f, &own)
 			}
 		}
-		if r.allClosed {
-			return io.EOF
-		}
-
-		s, from := r.stream, r.query.Cursor
-		err := r.relay(ctx)
-		if r.query.Cursor != from || time.Since(s.began) > longestBackoff {
-			failures = 0
-		}
-		switch {
-		case ctx.Err() != nil:
-			return ctx.Err()
-		case err == errStalled:
-			r.inbox.awaitRoom(ctx, 1)
-		case err == errRevoked, r.caughtUp, err == io.EOF && r.expectsEnd:
-			// The next request follows at once.
-		default:
-			failures++
-			r.client.recoverFrom(ctx, s, err, failures)
-		}
+		s.prepare(returning, failure)
+	default:
+		s.finish(err)
 	}
 }
 
-// connect opens a stream. If the query has no cursor for all its filters, it also waits for the first one.
-func (r *reader) connect(ctx context.Context, forever bool) error {
-	q := r.query
-	q.Format = "json"
-	req := request{path: "/v1/events", body: q, topics: q.Topics, accept: eventStream, silence: streamTimeout, forever: forever}
-	req.grows = r.isChange && len(q.Added) > 0
-	if !r.caughtUp {
-		req.accept += "; catch-up=gzip"
-	}
-	r.isChange, r.caughtUp, r.expectsEnd = false, false, false
-
-	return r.client.do(ctx, req, func(res *response) error {
-		if res.StatusCode == http.StatusNoContent {
-			res.close()
-			r.allClosed = true
-			return nil
-		}
-		s, err := newStream(res)
-		if err == nil && q.Consumer == "" && (q.Cursor == "" || len(q.Added) > 0) {
-			err = r.awaitStart(s)
-		}
-		if err != nil {
-			res.close()
-			return err
-		}
-		r.stream = s
+// awaitRoom returns errReconnect if the application takes nothing from a full inbox, or waits for Add.
+func (s *Subscription) awaitRoom(p *plan) error {
+	if p.isHolding || p.isAlone || s.inbox.holdsLessThan(inboxItems) {
 		return nil
-	})
-}
-
-// awaitStart holds back the retained messages until the first cursor, because a stream that breaks before that cursor
-// sends all of them again.
-func (r *reader) awaitStart(s *stream) error {
-	var items []item
-	for {
-		e, err := s.next()
-		if err != nil {
-			return err
+	}
+	for timeout, isOver := time.After(stallTimeout), false; !s.inbox.holdsLessThan(inboxItems); {
+		s.mu.Lock()
+		s.isStalled = isOver || slices.ContainsFunc(s.filters, isAwaited)
+		isStalled := s.isStalled
+		s.mu.Unlock()
+		if isStalled || p.ctx.Err() != nil {
+			return errReconnect
 		}
-		it, err := r.interpret(e)
-		if err != nil {
-			return err
-		}
-		if it != nil {
-			items = append(items, *it)
-		}
-		if e.id != "" {
-			r.inbox.put(items...)
-			r.inbox.advance(e.id)
-			r.inbox.keep()
-			r.moveTo(e.id)
-			return nil
+		select {
+		case <-s.inbox.drained:
+		case <-s.changed:
+		case <-p.ctx.Done():
+		case <-timeout:
+			isOver = true
 		}
 	}
+	return nil
 }
 
-// relay moves events into the inbox, and returns why the stream has ended.
-func (r *reader) relay(ctx context.Context) error {
-	s := r.stream
-	r.stream = nil
-	defer s.close()
-	defer context.AfterFunc(ctx, func() { s.cancel(ctx.Err()) })()
-	for {
-		if !r.inbox.holdsLessThan(inboxItems) && !r.awaitReader(ctx) {
-			return errStalled
-		}
-		e, err := s.next()
-		if err != nil {
+func (s *Subscription) handle(p *plan, e event) error {
+	if e.name == "tidings.refused" {
+		var r refusal
+		err := json.Unmarshal(e.data, &r)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		p.refusals = append(p.refusals, r)
+		return malformed(e, err)
+	}
+	it, err := interpret(e)
+	if err != nil {
+		return err
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !p.isAccepted && p.ctx.Err() == nil {
+		if err := s.accept(p); err != nil {
 			return err
 		}
-		it, err := r.interpret(e)
-		if err != nil {
-			return err // The cursor must not pass this event.
-		}
-		if it != nil {
-			r.inbox.put(*it)
-		} else if e.id != "" {
-			r.inbox.advance(e.id)
-		}
-		r.moveTo(e.id)
 	}
+	if p.ctx.Err() != nil {
+		return errReconnect
+	}
+	switch {
+	case e.name == "tidings.starting":
+		p.isHolding = true
+	case e.name == "tidings.started":
+		var notice struct{ Cursor string }
+		if err := json.Unmarshal(e.data, &notice); err != nil {
+			return malformed(e, err)
+		}
+		s.completeAdded(p, notice.Cursor)
+	case p.isHolding && len(p.query.Added) > 0:
+		return s.hold(p, it)
+	case p.isHolding && e.id == "":
+		if it != nil {
+			p.held = append(p.held, *it)
+		}
+	case p.isHolding:
+		if it != nil {
+			p.held = append(p.held, it.at(e.id))
+		}
+		s.moveTo(e.id)
+		s.inbox.putAll(p.held, e.id)
+		s.keep(p.kept, e.id)
+		p.held, p.isHolding = nil, false
+		s.reconsider()
+	case !p.isAlone:
+		s.deliver(p, it, e.id)
+	}
+	if e.name == "tidings.closed" && !slices.ContainsFunc(p.query.Topics, hasWildcard) {
+		s.connection.expectsEnd = true
+	}
+	return nil
 }
 
-func (r *reader) awaitReader(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
-	defer cancel()
-	return r.inbox.awaitRoom(ctx, inboxItems)
+// accept is called at the first event after the refusals. It expects the lock, as do the functions below.
+func (s *Subscription) accept(p *plan) error {
+	p.isAccepted = true
+	if err := s.applyRefusals(p, p.refusals); err != nil {
+		return err
+	}
+	for _, f := range slices.Concat(p.kept, p.added) {
+		f.isRenewed, f.failures, f.grant = false, 0, p.proof.grants[f.name]
+	}
+	if s.cursor != "" {
+		s.keep(p.kept, s.cursor)
+	}
+	s.reconsider()
+	return nil
 }
 
-// moveTo lets a cursor replace the start. It also replaces the consumer, which would begin at its last acknowledgement.
-func (r *reader) moveTo(cursor string) {
+func (s *Subscription) deliver(p *plan, it *item, cursor string) {
 	if cursor != "" {
-		r.query, r.allClosed = query{Topics: r.query.Topics, Newest: r.query.Newest, Cursor: cursor}, false
+		s.moveTo(cursor)
 	}
+	if it != nil && (!p.isOutdated || it.narrowTo(p.kept)) {
+		s.inbox.put(it.at(s.visibleCursor))
+	} else {
+		s.inbox.putAll(nil, s.visibleCursor)
+	}
+}
+
+// hold keeps a part of the added filters' start. If that is too large, the filter with the most bytes fails.
+func (s *Subscription) hold(p *plan, it *item) error {
+	if it == nil {
+		return nil
+	}
+	if p.held = append(p.held, *it); it.message != nil {
+		p.heldBytes += it.message.cost()
+	}
+	if p.heldBytes <= maxStateBytes {
+		return nil
+	}
+	var largest *filter
+	most := 0
+	for _, f := range p.added {
+		bytes := 0
+		for _, held := range p.held {
+			if held.message != nil && matches(f.name, held.message.Topic) {
+				bytes += held.message.cost()
+			}
+		}
+		if bytes > most {
+			largest, most = f, bytes
+		}
+	}
+	if largest != nil && !p.isOutdated {
+		s.lose(largest, tooLarge(largest.name, maxStateBytes))
+	}
+	return errReconnect
+}
+
+// completeAdded delivers the start of the added filters. The new cursor counts only after its last item.
+func (s *Subscription) completeAdded(p *plan, cursor string) {
+	// A filter that was set aside must not repeat what an overlapping filter has delivered meanwhile.
+	overlapping := s.selectFilters(func(f *filter) bool {
+		return isKept(f) && slices.ContainsFunc(p.added, func(added *filter) bool { return f.joinedAt <= added.asideAt })
+	})
+	var items []item
+	for _, it := range p.held {
+		if it.narrowTo(p.added) && (it.message == nil || !anyMatches(overlapping, it.message.Topic)) {
+			items = append(items, it.at(s.visibleCursor))
+		}
+	}
+	if p.isAlone {
+		for _, f := range p.added {
+			s.setAside(f, cursor)
+		}
+	} else {
+		s.keep(p.added, cursor)
+		s.moveTo(cursor)
+	}
+	s.inbox.putAll(items, s.visibleCursor)
+	p.kept, p.added, p.held, p.isHolding = slices.Concat(p.kept, p.added), nil, nil, false
+	s.reconsider()
 }
 
 // interpret returns nil for an event that the application does not see.
-func (r *reader) interpret(e event) (*item, error) {
-	it := &item{cursor: cmp.Or(e.id, r.query.Cursor), size: len(e.data)}
+func interpret(e event) (*item, error) {
+	it := &item{size: len(e.data)}
 	switch e.name {
 	case "tidings.gap":
-		it.gap = &GapError{Cursor: it.cursor}
+		it.gap = &GapError{}
 		return it, malformed(e, json.Unmarshal(e.data, it.gap))
-	case "tidings.reconnect":
-		r.caughtUp = true
-		return nil, nil
-	case "tidings.revoked":
-		// The stream would continue without some filters, and its cursor would pass their messages.
-		return nil, errRevoked
-	case "tidings.auth-expires":
-		r.expectsEnd = true
-		return nil, nil
 	case "tidings.closed":
-		r.expectsEnd = r.expectsEnd || !strings.ContainsAny(strings.Join(r.query.Topics, ""), "+#")
 		return nil, nil
 	}
 	message, _, err := e.message()
 	if message == nil {
 		return nil, err
 	}
-	message.Cursor, it.message = it.cursor, message
+	it.message = message
 	return it, nil
 }

@@ -42,6 +42,10 @@ type request struct {
 	silence time.Duration // after which the node counts as failed; requestTimeout by default
 	forever bool          // retry beyond RetryFor
 	grows   bool          // adds filters to a subscription, which is interrupted until the request ends
+
+	acceptsNotFound bool                                 // A node's status 404 is a result, and not an error.
+	prove           func(context.Context) (proof, error) // replaces the wait for the grants of all topics
+	onFailure       func(*Error)                         // is called before each backoff
 }
 
 // do sends a request until it succeeds, or until it is clear that it cannot. It passes a successful response to read,
@@ -56,11 +60,14 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 		atLimit    int
 		wrongNodes = map[string]bool{}
 		renewed    bool
-		last       = &Error{Detail: "The request was not sent."}
+		last       *Error
 	)
+	if r.prove == nil {
+		r.prove = func(ctx context.Context) (proof, error) { return c.prove(ctx, r.topics) }
+	}
 	for ctx.Err() == nil {
 		node := c.nodes[c.current.Load()]
-		proof, err := c.prove(ctx, r.topics)
+		proof, err := r.prove(ctx)
 		if err == nil {
 			err = c.attempt(ctx, node, proof, r, read)
 		}
@@ -79,6 +86,9 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 		last = failure
 		left := c.retryFor - time.Since(began)
 
+		if len(failure.refusals) > 0 && failure.Kind != ErrUnavailable {
+			return failure // Each filter has its own reason.
+		}
 		switch failure.Kind {
 		case ErrAuthentication, ErrForbidden:
 			if renewed || failure.Status == 0 || !c.renew(proof) {
@@ -114,13 +124,12 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 			}
 			delay = min(delay, max(left, 0))
 		}
+		if r.onFailure != nil {
+			r.onFailure(failure)
+		}
 		c.pause(ctx, delay, failure)
 	}
-	last.Kind = ctx.Err()
-	if errors.Is(context.Cause(ctx), ErrClosed) {
-		last.Kind, last.cause = ErrClosed, nil
-	}
-	return last
+	return interrupted(ctx, last)
 }
 
 // call is do for a response with JSON, which it decodes into answer.
@@ -170,8 +179,13 @@ func sleep(ctx context.Context, d time.Duration) {
 func (c *Client) attempt(ctx context.Context, node string, p proof, r request, read func(*response) error) error {
 	grants := p.grantValues()
 	if q, isQuery := r.body.(query); isQuery {
-		q.Grants, grants = grants, nil // A header has no room for many.
-		r.body = q
+		// A header has no room for many. The kept filters come first, because a node stops checking after 16 bad grants.
+		for _, topic := range q.Topics {
+			if grant := p.grants[topic]; grant != nil && grant.value != "" {
+				q.Grants = append(q.Grants, grant.value)
+			}
+		}
+		r.body, grants = q, nil
 	}
 	body, err := encode(r.body)
 	if err != nil {
@@ -214,7 +228,8 @@ func (c *Client) attempt(ctx context.Context, node string, p proof, r request, r
 		defer cancel(nil)
 		return cmp.Or(context.Cause(exchange), err)
 	}
-	if res.StatusCode >= http.StatusMultipleChoices {
+	isAbsent := r.acceptsNotFound && res.StatusCode == http.StatusNotFound && res.hasType("application/problem+json")
+	if res.StatusCode >= http.StatusMultipleChoices && !isAbsent {
 		return res.refusal()
 	}
 	return read(res)

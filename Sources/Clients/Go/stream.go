@@ -75,25 +75,35 @@ type event struct {
 	data     []byte
 }
 
-// message returns nil for a notice of the node, and for an event without data. Only a job has an attempt.
-func (e event) message() (m *Message, attempt int, err error) {
+// envelope returns nil for a notice of the node, and for an event without data.
+func (e event) envelope() (*envelope, error) {
 	if len(e.data) == 0 {
-		return nil, 0, nil
+		return nil, nil
 	}
 	if strings.HasPrefix(e.name, "tidings.") {
 		// The other fields of a newer node's notice can have any type.
 		var notice any
 		if err := json.Unmarshal(e.data, &notice); err != nil {
-			return nil, 0, malformed(e, err)
+			return nil, malformed(e, err)
 		}
 		if fields, _ := notice.(map[string]any); fields["position"] == nil {
-			return nil, 0, nil
+			return nil, nil
 		}
 	}
 	var fields envelope
-	if err = json.Unmarshal(e.data, &fields); err == nil {
-		m, err = fields.message()
+	if err := json.Unmarshal(e.data, &fields); err != nil {
+		return nil, malformed(e, err)
 	}
+	return &fields, nil
+}
+
+// message returns nil if the event has no envelope. Only a job has an attempt.
+func (e event) message() (m *Message, attempt int, err error) {
+	fields, err := e.envelope()
+	if fields == nil {
+		return nil, 0, err
+	}
+	m, err = fields.message()
 	return m, fields.Attempt, malformed(e, err)
 }
 

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// A Start says with which message a subscription or a consumer group begins.
+// A Start says with which message a subscription, an added filter or a consumer group begins.
 type Start struct {
 	cursor, since string
 	last          *int
@@ -37,18 +37,28 @@ func Retained() Start { return Start{retained: true} }
 // After continues after a cursor that you have stored. With an empty cursor, it starts with new messages.
 func After(cursor string) Start { return Start{cursor: cursor} }
 
+func (s Start) equals(other Start) bool {
+	isSameCount := s.last == other.last || s.last != nil && other.last != nil && *s.last == *other.last
+	return isSameCount && s.cursor == other.cursor && s.retained == other.retained
+}
+
 // SubscribeOptions are the options of [Client.Subscribe].
 type SubscribeOptions struct {
 	// Start is [Latest] by default.
 	Start Start
-	// Added lists the filters that the cursor of [After] was not made for. Without it, such a filter could replay its
-	// whole history.
+	// Added lists the filters that the cursor of [After] was not made for. They start with new messages. Without
+	// Added, such a filter could replay its whole history.
 	Added []string
 	// Consumer is a name under which the cluster stores your progress. A consumer that exists ignores Start, and
 	// continues after the last [Subscription.Ack].
 	Consumer string
 	// Newest lets a subscription that is behind skip to the newest message of each topic.
 	Newest bool
+	// OnRefused lets the subscription continue without filters that the user may not read, or no longer. The refusal of
+	// the last filter still ends it. [Subscription.Next] calls the function, in order with the messages.
+	OnRefused func(filter string, err error)
+	// OnConnectionState is called with each change after [Connecting], one call at a time, in a goroutine of its own.
+	OnConnectionState func(ConnectionState)
 }
 
 // A Subscription delivers each stored message once and in order, and reconnects by itself until you close it. It is
@@ -56,59 +66,111 @@ type SubscribeOptions struct {
 //
 // A slow reader loses nothing. The subscription holds about 1,000 messages or 4 MiB, and the rest waits in the cluster.
 type Subscription struct {
-	client   *Client
-	consumer string
-	inbox    *inbox
-	life     context.Context
-	end      context.CancelFunc
+	client     *Client
+	options    SubscribeOptions
+	inbox      *inbox
+	connection *connection
+	life       context.Context // ends with Close
+	end        context.CancelCauseFunc
+	running    context.Context // also ends with the last stream, while the inbox may still have messages
+	stop       context.CancelFunc
+	stopped    chan struct{}
+	changed    signal // wakes the goroutine that reads the streams
 
-	mu          sync.Mutex // held while the reader is replaced
-	reader      *reader
-	stopReading func() // returns when the reader has ended
+	mu            sync.Mutex
+	filters       []*filter
+	plan          *plan  // of the present request
+	cursor        string // of the kept filters, after the last event in the inbox
+	visibleCursor string
+	clock         int  // orders the joining and the setting aside of filters
+	isOpenEnded   bool // The application adds and removes filters, so the subscription outlives them.
+	isStalled     bool // The inbox was full, and is not empty yet.
+	allClosed     bool
+	isFinished    bool
 }
 
 // Subscribe starts a subscription, and returns when it has started. A filter is a topic, in which "+" can stand for one
-// level and "#" for all remaining ones. The options may be nil.
+// level and "#" for all remaining ones. The list can be empty, see [Subscription.Add]. The options may be nil.
 //
 // The context limits only this call. The subscription lasts until you close it or its client.
 func (c *Client) Subscribe(ctx context.Context, filters []string, options *SubscribeOptions) (*Subscription, error) {
 	o := orZero(options)
-	q := query{
-		Topics: slices.Clone(filters), Added: slices.Clone(o.Added), Newest: o.Newest,
-		Cursor: o.Start.cursor, Since: o.Start.since, Last: o.Start.last, Retained: o.Start.retained,
-	}
 	if o.Consumer != "" {
-		// The stream of a consumer does not say when the consumer exists. The answer to a poll does.
-		q.Consumer, q.Ack, q.Limit = o.Consumer, "explicit", 1
-		if err := c.call(ctx, request{path: "/v1/events", body: q, topics: q.Topics}, &struct{}{}); err != nil {
+		if err := c.createConsumer(ctx, filters, o); err != nil {
 			return nil, err
 		}
-		q = query{Topics: q.Topics, Consumer: q.Consumer, Ack: q.Ack}
+		o.Start = Start{}
 	}
-
-	s := &Subscription{client: c, consumer: o.Consumer, inbox: newInbox(q.Cursor)}
-	s.reader = &reader{client: c, inbox: s.inbox, query: q}
-	if err := s.reader.connect(ctx, false); err != nil {
-		return nil, err
+	s := &Subscription{
+		client: c, options: o, inbox: newInbox(o.Start.cursor), connection: &connection{client: c, onChange: o.OnConnectionState},
+		stopped: make(chan struct{}), changed: make(signal, 1), cursor: o.Start.cursor, visibleCursor: o.Start.cursor,
+		isOpenEnded: len(filters) == 0,
 	}
-	life, end := context.WithCancelCause(c.life)
-	s.life, s.end = life, func() { end(ErrClosed) }
-	s.startReading()
+	s.life, s.end = c.lifeFrom(ctx)
+	s.running, s.stop = context.WithCancel(s.life)
+	for _, f := range s.begin(filters) {
+		var err error
+		select {
+		case <-f.settled:
+			err = f.err
+		case <-ctx.Done():
+			_, last := s.connection.status()
+			err = interrupted(ctx, last)
+		}
+		if err != nil {
+			s.Close()
+			return nil, err
+		}
+	}
 	return s, nil
 }
 
-func (s *Subscription) startReading() {
-	ctx, cancel := context.WithCancel(s.life)
-	done, r := make(chan struct{}), s.reader
-	s.client.spawn(func() {
-		defer close(done)
-		if err := r.run(ctx); ctx.Err() == nil {
-			s.inbox.finish(err)
+// createConsumer uses a poll, because the stream of a consumer does not say when the consumer exists.
+func (c *Client) createConsumer(ctx context.Context, filters []string, o SubscribeOptions) error {
+	if o.OnRefused != nil || len(filters) == 0 {
+		return errorf(ErrInvalidRequest, "The filters of a consumer are fixed. Pass all of them, and leave out OnRefused.")
+	}
+	q := query{
+		Topics: filters, Consumer: o.Consumer, Ack: "explicit", Limit: 1, Newest: o.Newest,
+		Cursor: o.Start.cursor, Since: o.Start.since, Last: o.Start.last, Retained: o.Start.retained,
+	}
+	return c.call(ctx, request{path: "/v1/events", body: q, topics: filters}, &struct{}{})
+}
+
+func (s *Subscription) begin(names []string) []*filter {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, name := range names {
+		if s.find(name) == nil {
+			s.create(name, filterKept, Start{}).isInitial = true
 		}
+	}
+	if s.cursor != "" {
+		s.join(s.selectFilters(func(f *filter) bool { return slices.Contains(s.options.Added, f.name) })...)
+	}
+	if len(names) == 0 {
+		s.connection.enter(Live)
+	}
+	s.client.spawn(func() {
+		defer close(s.stopped)
+		s.run()
 	})
-	s.stopReading = func() {
-		cancel()
-		<-done
+	return slices.Clone(s.filters)
+}
+
+func (s *Subscription) isEnded() bool { return s.running.Err() != nil }
+
+// finish ends the subscription after the messages in its inbox. It expects the lock.
+func (s *Subscription) finish(err error) {
+	if s.isFinished {
+		return
+	}
+	s.isFinished = true
+	s.stop()
+	s.connection.enter(Closed)
+	s.inbox.finish(err)
+	for _, f := range s.filters {
+		f.settle("", err)
 	}
 }
 
@@ -125,6 +187,9 @@ func (s *Subscription) Next(ctx context.Context) (*Message, error) {
 			return nil, err
 		}
 		switch it, err := s.inbox.take(); {
+		case it.refusal != nil:
+			s.reportRefusal(ctx, it.refusal)
+			continue
 		case it.gap != nil:
 			return nil, it.gap
 		case it.message != nil || err != nil:
@@ -135,6 +200,14 @@ func (s *Subscription) Next(ctx context.Context) (*Message, error) {
 		case <-s.life.Done():
 		case <-ctx.Done():
 		}
+	}
+}
+
+func (s *Subscription) reportRefusal(ctx context.Context, failure *Error) {
+	if s.options.OnRefused != nil {
+		s.options.OnRefused(failure.Topics[0], failure)
+	} else {
+		s.client.log.WarnContext(ctx, "tidings: continuing without a filter", "filter", failure.Topics[0], "error", failure)
 	}
 }
 
@@ -158,45 +231,84 @@ func (s *Subscription) Messages(ctx context.Context) iter.Seq2[*Message, error] 
 // is empty until you have taken all retained messages, and until a consumer has received something.
 func (s *Subscription) Cursor() string { return s.inbox.position() }
 
-// SetFilters replaces the filters. Those that stay miss no stored message, and new ones start at about the place that the
-// subscription has reached. It returns that place, as a cursor for [HistoryOptions.UpTo].
-//
-// After an error, such as [ErrLimit] for more filters than the user may have, the previous filters stay in effect. A
-// subscription that has ended with [ErrForbidden] continues if you leave out the filters in [Error.Topics]. Each call
-// reconnects, which can lose unstored messages.
-func (s *Subscription) SetFilters(ctx context.Context, filters []string) (cursor string, err error) {
-	if s.consumer != "" {
-		return "", errorf(ErrInvalidRequest, "The filters of a consumer cannot change. Use a consumer with another name.")
-	}
-	ctx, cancel := both(ctx, s.life)
-	defer cancel()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.stopReading()
-	defer s.startReading()
+// ConnectionState returns whether messages arrive as they are published.
+func (s *Subscription) ConnectionState() ConnectionState {
+	state, _ := s.connection.status()
+	return state
+}
 
-	s.reader.moveTo(s.inbox.rewind())
-	changed := &reader{client: s.client, inbox: s.inbox, query: s.reader.query.withFilters(filters), isChange: true}
-	if err := changed.connect(ctx, false); err != nil {
+// Add adds a filter, for example to join a room, and returns when the filter has started. The start is [Latest], [Last]
+// or [Retained]. The result is the cursor at which the filter's new messages begin, for [HistoryOptions.UpTo].
+//
+// After an error, such as [ErrForbidden], the subscription is as it was before. The other filters miss no stored message,
+// but each call reconnects, which can lose unstored ones. Concurrent calls with the same start share a request.
+//
+// Once you have called Add or Remove, the subscription continues when its topics are closed, and when the user loses a
+// filter. That loss goes to [SubscribeOptions.OnRefused], or else to the log.
+func (s *Subscription) Add(ctx context.Context, name string, start Start) (cursor string, err error) {
+	f, err := s.beginAdd(name, start)
+	if err != nil {
 		return "", err
 	}
-	s.reader = changed
-	return changed.query.Cursor, nil
+	select {
+	case <-f.settled:
+	case <-ctx.Done():
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !isClosed(f.settled) {
+			s.leave(f, ctx.Err())
+		}
+	}
+	return f.cursor, f.err
+}
+
+func (s *Subscription) beginAdd(name string, start Start) (*filter, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f := s.find(name)
+	switch {
+	case s.options.Consumer != "":
+		return nil, errorf(ErrInvalidRequest, "The filters of a consumer cannot change. Use a consumer with another name.")
+	case s.isEnded():
+		return nil, errorf(ErrInvalidRequest, "The subscription has ended. Subscribe again.")
+	case start.cursor != "" || start.since != "" && start != Latest():
+		return nil, errorf(ErrInvalidRequest, "The start of an added filter must be Latest, Last or Retained.")
+	case f == nil && len(s.filters) >= maxFilters:
+		return nil, errorf(ErrInvalidRequest, "A subscription can have %d filters. Remove one, or use a wildcard.", maxFilters)
+	case f == nil:
+		f = s.create(name, filterWaiting, start)
+		s.join(f)
+	}
+	s.isOpenEnded = true
+	return f, nil
+}
+
+// Remove removes a filter at once, and discards its messages that you have not taken yet. If [Subscription.Add] is still
+// waiting for the filter, that call fails with [context.Canceled]. The filters of a consumer cannot be removed.
+func (s *Subscription) Remove(name string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.options.Consumer != "" {
+		s.client.log.Warn("tidings: the filters of a consumer cannot change", "consumer", s.options.Consumer, "filter", name)
+		return
+	}
+	s.isOpenEnded = true
+	if f := s.find(name); f != nil {
+		s.leave(f, context.Canceled)
+	}
 }
 
 // Ack tells the cluster that the consumer has processed everything up to the cursor of a message or a gap.
 func (s *Subscription) Ack(ctx context.Context, cursor string) error {
-	if s.consumer == "" {
+	if s.options.Consumer == "" {
 		return errorf(ErrInvalidRequest, "Only a consumer can acknowledge. Set Consumer in the SubscribeOptions.")
 	}
-	path := "/v1/consumers/" + url.PathEscape(s.consumer) + "/ack"
+	path := "/v1/consumers/" + url.PathEscape(s.options.Consumer) + "/ack"
 	return s.client.call(ctx, request{path: path, body: map[string]string{"cursor": cursor}}, &struct{}{})
 }
 
 // Close ends the subscription and its connection. Calling it again does nothing.
 func (s *Subscription) Close() {
-	s.end()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.stopReading()
+	s.end(ErrClosed)
+	<-s.stopped
 }

@@ -19,7 +19,7 @@ from harness.node import ROOT, Node, until
 
 CHECKS = pathlib.Path(java.__file__).with_name("Checks.java")
 SECRET = secrets.token_hex(32)
-RULES = """anyone status, publish #, writes unlimited
+RULES = """anyone status, publish #, subscribe joined/#, writes unlimited
 users subscribe messages/{user}
 """
 
@@ -126,6 +126,10 @@ def programs(library, fresh_node, tmp_path_factory):
 
 def test_guide_first_message(programs):
     assert run(*programs, "Shop") == "orders/42 2\n"
+
+
+def test_guide_state(programs):
+    assert run(*programs, "Auction") == "lots/7 110\n"
 
 
 def test_guide_rooms(programs, fresh_node):

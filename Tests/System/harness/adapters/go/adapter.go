@@ -24,23 +24,23 @@ import (
 type object = map[string]any
 
 type command struct {
-	ID                                                        int
-	Op, Name, Client, TokenURL, CAFile, Topic, Type, Key, Hex string
-	ResponseTopic, Correlation, Since, Cursor, Consumer       string
-	Before, UpTo, Secret, User, Group, Filter, URL            string
-	GrantURL, IfMatch, Position                               string
-	Messages                                                  []command
-	Stored                                                    *bool
-	TTL, Interval                                             float64
-	Size, Index                                               int
-	URLs, Filters, Added, Subscribe, Manage                   []string
-	Text                                                      *string
-	JSON, Publish                                             any
-	Properties                                                map[string][]string
-	RetryFor, ExpiresIn, AckWait, RetryDelay                  float64
-	Count                                                     int
-	Last, Attempts, Concurrency                               *int
-	Retain, Close, Retained, Newest, Server                   bool
+	ID                                                              int
+	Op, Name, Client, TokenURL, CAFile, Topic, Type, Key, Hex       string
+	ResponseTopic, Correlation, Since, Cursor, Consumer             string
+	Before, UpTo, Secret, User, Group, Filter, URL                  string
+	GrantURL, IfMatch, Position                                     string
+	Messages                                                        []command
+	Stored                                                          *bool
+	TTL, Interval                                                   float64
+	Size, Index, MaxBytes                                           int
+	URLs, Filters, Added, Subscribe, Manage                         []string
+	Text                                                            *string
+	JSON, Publish                                                   any
+	Properties                                                      map[string][]string
+	RetryFor, ExpiresIn, AckWait, RetryDelay                        float64
+	Count                                                           int
+	Last, Attempts, Concurrency                                     *int
+	Retain, Close, Retained, Newest, Server, Continues, ExpectsJSON bool
 }
 
 // A client also collects what the library logs.
@@ -64,7 +64,29 @@ func (c *client) Write(line []byte) (int, error) {
 
 type subscription struct {
 	*tidings.Subscription
-	lastTaken string
+	lastTaken    string
+	mu           sync.Mutex
+	lost, states []string
+}
+
+func (s *subscription) note(list *[]string, entry string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	*list = append(*list, entry)
+}
+
+func (s *subscription) read(list *[]string) []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return append([]string{}, *list...)
+}
+
+// A state also has a copy that is built from the changes alone.
+type state struct {
+	*tidings.State
+	expectsJSON bool
+	mu          sync.Mutex
+	copied      map[string]*tidings.Message
 }
 
 // A queued call is one of the command enqueue.
@@ -86,7 +108,7 @@ var (
 		tidings.ErrUnavailable: "Unavailable", tidings.ErrLimit: "Limit", tidings.ErrAddress: "Address",
 		tidings.ErrAuthentication: "Authentication", tidings.ErrForbidden: "Forbidden", tidings.ErrConflict: "Conflict",
 		tidings.ErrInvalidRequest: "InvalidRequest", tidings.ErrPositionGone: "PositionGone", tidings.ErrTopicClosed: "TopicClosed",
-		tidings.ErrNotSent: "NotSent", tidings.ErrQueueFull: "QueueFull",
+		tidings.ErrNotSent: "NotSent", tidings.ErrQueueFull: "QueueFull", tidings.ErrTooLarge: "TooLarge",
 	}
 )
 
@@ -119,7 +141,7 @@ func run(c command) (any, error) {
 	}
 	switch c.Op {
 	case "features":
-		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest changing-filters signing consumers workers grants moderation queue cancel"), nil
+		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest partial-refusal rooms values state connection-state members signing consumers workers grants moderation queue cancel"), nil
 	case "reset":
 		for _, each := range named.Range {
 			if cl, ok := each.(*client); ok {
@@ -131,6 +153,9 @@ func run(c command) (any, error) {
 	case "connect":
 		return nil, connect(c)
 	case "reported":
+		if sub != nil {
+			return sub.read(&sub.lost), nil
+		}
 		cl := own.(*client)
 		cl.mu.Lock()
 		defer cl.mu.Unlock()
@@ -162,20 +187,47 @@ func run(c command) (any, error) {
 		result, err := cl.Disconnect(ctx, c.User)
 		return result.Count, err
 	case "subscribe":
-		options := &tidings.SubscribeOptions{Start: start(c), Added: c.Added, Consumer: c.Consumer, Newest: c.Newest}
-		started, err := cl.Subscribe(ctx, c.Filters, options)
-		named.Store(c.Name, &subscription{Subscription: started})
-		return nil, err
+		return nil, subscribe(cl, c)
+	case "connectionStates":
+		return sub.read(&sub.states), nil
+	case "get":
+		value, err := cl.Get(ctx, c.Topic)
+		if value.Message == nil {
+			return object{"version": value.Version, "value": nil}, err
+		}
+		return object{"version": value.Version, "value": describe(value.Message)}, err
+	case "set":
+		data, options := message(c)
+		if c.JSON != nil {
+			return describeReceipt(cl.SetJSON(ctx, c.Topic, c.JSON, options))
+		}
+		return describeReceipt(cl.Set(ctx, c.Topic, data, options))
+	case "clear":
+		return describeReceipt(cl.Clear(ctx, c.Topic, &tidings.ClearOptions{IfMatch: c.IfMatch}))
+	case "state":
+		return nil, follow(cl, c)
+	case "values":
+		return own.(*state).describe()
+	case "queryMembers":
+		presence, err := cl.Members(ctx, c.Topic)
+		members := []object{}
+		for _, member := range presence.Members {
+			members = append(members, object{"id": member.ID, "data": member.Data})
+		}
+		return object{"count": presence.Count, "members": members}, err
 	case "take":
 		return sub.take(c.Count)
 	case "cursor":
 		return orNil(sub.Cursor()), nil
-	case "setFilters":
-		return sub.SetFilters(ctx, c.Filters)
+	case "add":
+		return sub.Add(ctx, c.Filter, start(c))
+	case "remove":
+		sub.Remove(c.Filter)
+		return nil, nil
 	case "acknowledge":
 		return nil, sub.Ack(ctx, sub.lastTaken)
 	case "unsubscribe":
-		sub.Close()
+		own.(interface{ Close() }).Close()
 		return nil, nil
 	case "history":
 		messages, err := cl.History(ctx, c.Topic, &tidings.HistoryOptions{Limit: c.Count, Before: c.Before, UpTo: c.UpTo})
@@ -291,6 +343,57 @@ func enqueue(cl *client, c command) (calls []queued) {
 		time.Sleep(seconds(c.Interval))
 	}
 	return calls
+}
+
+func subscribe(cl *client, c command) (err error) {
+	s := &subscription{states: []string{tidings.Connecting.String()}}
+	options := &tidings.SubscribeOptions{Start: start(c), Added: c.Added, Consumer: c.Consumer, Newest: c.Newest}
+	options.OnConnectionState = func(state tidings.ConnectionState) { s.note(&s.states, state.String()) }
+	if c.Continues {
+		options.OnRefused = func(filter string, _ error) { s.note(&s.lost, filter) }
+	}
+	s.Subscription, err = cl.Subscribe(ctx, c.Filters, options)
+	named.Store(c.Name, s)
+	return err
+}
+
+func follow(cl *client, c command) (err error) {
+	s := &state{expectsJSON: c.ExpectsJSON, copied: map[string]*tidings.Message{}}
+	if s.State, err = cl.State(ctx, c.Filter, &tidings.StateOptions{MaxBytes: c.MaxBytes}); err != nil {
+		return err
+	}
+	named.Store(c.Name, s)
+	go func() {
+		for change := range s.Changes(ctx) {
+			s.mu.Lock()
+			if delete(s.copied, change.Topic); change.Value != nil {
+				s.copied[change.Topic] = change.Value
+			}
+			s.mu.Unlock()
+		}
+	}()
+	return nil
+}
+
+func (s *state) describe() (any, error) {
+	payloads := func(messages map[string]*tidings.Message) object {
+		values := object{}
+		for topic, message := range messages {
+			var numbers map[string]int
+			if !s.expectsJSON {
+				values[topic] = string(message.Data)
+			} else if errors.Is(message.Decode(&numbers), tidings.ErrInvalidValue) {
+				values[topic] = "InvalidValueError"
+			} else {
+				values[topic] = numbers
+			}
+		}
+		return values
+	}
+	values, isComplete := s.Snapshot()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return object{"complete": isComplete, "values": payloads(values), "copy": payloads(s.copied)}, s.Err()
 }
 
 func start(c command) tidings.Start {

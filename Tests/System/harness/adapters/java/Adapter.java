@@ -43,8 +43,8 @@ import tidings.*;
 /** Runs the commands of ../README.md with the Java library. */
 public final class Adapter {
   static final List<String> FEATURES = List.of("catch-up", "addresses", "own-ca", "retry-reports", "message-cursors",
-      "newest", "grants", "partial-refusal", "changing-filters", "presence", "connection-check", "signing", "consumers",
-      "workers", "moderation", "queue", "cancel");
+      "newest", "grants", "partial-refusal", "rooms", "values", "state", "connection-state", "members", "presence",
+      "connection-check", "signing", "consumers", "workers", "moderation", "queue", "cancel");
   static final Gson GSON = new GsonBuilder().serializeNulls().create();
   static final HexFormat HEX = HexFormat.of();
   static final OkHttpClient HTTP = new OkHttpClient.Builder().readTimeout(Duration.ofSeconds(120)).build();
@@ -52,6 +52,8 @@ public final class Adapter {
 
   static final Map<String, TidingsClient> clients = new ConcurrentHashMap<>();
   static final Map<String, Inbox> inboxes = new ConcurrentHashMap<>();
+  static final Map<String, Room> rooms = new ConcurrentHashMap<>();
+  static final Map<String, Values> states = new ConcurrentHashMap<>();
   static final Map<String, Worker> workers = new ConcurrentHashMap<>();
   static final Map<String, List<CompletableFuture<PublishResult>>> queued = new ConcurrentHashMap<>();
   static final Map<String, List<String>> reports = new ConcurrentHashMap<>();
@@ -68,8 +70,8 @@ public final class Adapter {
     Double retryFor, expiresIn, ackWait, retryDelay, ttl, interval;
     List<Command> messages;
     Boolean stored;
-    Integer count, last, concurrency, attempts, size, index;
-    boolean retain, close, retained, newest, continues, enter, server;
+    Integer count, last, concurrency, attempts, size, index, maxBytes;
+    boolean retain, close, retained, newest, continues, enter, server, expectsJson;
   }
 
   /** Holds each call of the listener until a `take` wants its item. */
@@ -77,13 +79,11 @@ public final class Adapter {
     final Queue<Map<String, Object>> items = new ArrayDeque<>();
     final List<String> refused = new CopyOnWriteArrayList<>();
     Subscription subscription;
-    volatile List<Member> members = List.of();
+    final List<String> states = new CopyOnWriteArrayList<>(List.of("connecting"));
     Message newest;
     Throwable error;
     boolean hasEnded;
     int wanted;
-    /** The library changes its filters only between two calls of the listener. */
-    int changes;
     /** The subscription's cursor during the newest call, if that call's item has another. */
     String passedCursor;
 
@@ -95,6 +95,11 @@ public final class Adapter {
     @Override
     public void onGap(Gap gap) throws InterruptedException {
       offer(object("gap", gap.getReason(), "topics", gap.getTopics(), "cursor", gap.getCursor()), newest);
+    }
+
+    @Override
+    public void onConnectionState(ConnectionState state) {
+      states.add(state.name().toLowerCase(Locale.ROOT).replace('_', '-'));
     }
 
     @Override
@@ -115,7 +120,7 @@ public final class Adapter {
     }
 
     synchronized void offer(Map<String, Object> item, Message message) throws InterruptedException {
-      while (items.size() >= wanted && changes == 0 && !hasEnded) wait();
+      while (items.size() >= wanted && !hasEnded) wait();
       items.add(item);
       newest = message;
       String cursor = subscription.getCursor();
@@ -140,24 +145,51 @@ public final class Adapter {
       return subscription.getCursor();
     }
 
-    String setFilters(List<String> filters) {
-      CompletableFuture<String> change = subscription.setFilters(filters);
-      countChanges(1);
-      try {
-        return change.join();
-      } finally {
-        countChanges(-1);
-      }
-    }
-
-    synchronized void countChanges(int difference) {
-      changes += difference;
-      notifyAll();
-    }
-
     void close() {
       subscription.close();
       onClosed();
+    }
+  }
+
+  /** A state, and a copy of it that is built from its changes alone. */
+  static final class Values implements StateListener {
+    final Map<String, Message> copy = new ConcurrentHashMap<>();
+    final boolean expectsJson;
+    final LiveState state;
+    volatile Throwable error;
+
+    Values(Command c, TidingsClient client) {
+      expectsJson = c.expectsJson;
+      state = client.state(
+          c.filter, c.maxBytes == null ? new StateOptions() : new StateOptions().maxBytes(c.maxBytes), this);
+    }
+
+    @Override
+    public void onChange(String topic, Message value) {
+      copy.compute(topic, (key, old) -> value);
+    }
+
+    @Override
+    public void onError(Throwable failure) {
+      error = failure;
+    }
+
+    Map<String, Object> describe() {
+      if (error != null) throw new CompletionException(error);
+      return object("complete", state.isComplete(), "values", payloads(state.snapshot()), "copy", payloads(copy));
+    }
+
+    Map<String, Object> payloads(Map<String, Message> messages) {
+      Map<String, Object> payloads = new HashMap<>();
+      messages.forEach((topic, message) -> {
+        try {
+          payloads.put(topic, expectsJson ? message.getJson(JsonObject.class) : message.getText());
+        } catch (TidingsException e) {
+          if (e.getKind() != TidingsException.Kind.INVALID_VALUE) throw e;
+          payloads.put(topic, "InvalidValueError");
+        }
+      });
+      return payloads;
     }
   }
 
@@ -212,7 +244,7 @@ public final class Adapter {
         clients.values().forEach(TidingsClient::close);
         inboxes.values().forEach(Inbox::close);
         inboxes.clear();
-        queued.clear();
+        List.of(queued, rooms, states).forEach(Map::clear);
         return null;
       case "connect":
         clients.put(c.name, connect(c));
@@ -243,19 +275,46 @@ public final class Adapter {
         return inbox.take(c.count);
       case "cursor":
         return inbox.cursor();
-      case "setFilters":
-        return inbox.setFilters(c.filters);
+      case "add":
+        Start start = c.last != null ? Start.last(c.last) : c.retained ? Start.retained() : Start.latest();
+        return inbox.subscription.add(c.filter, start).join();
+      case "remove":
+        inbox.subscription.remove(c.filter);
+        return null;
+      case "connectionStates":
+        return inbox.states;
+      case "get":
+        CurrentValue current = client.get(c.topic).join();
+        return object("version", current.getVersion(), "value",
+            current.getMessage() == null ? null : describe(current.getMessage()));
+      case "set":
+        return describe(
+            (c.text == null ? client.setJson(c.topic, c.json, options(c)) : client.set(c.topic, c.text, options(c)))
+                .join());
+      case "clear":
+        return describe(client.clear(c.topic, options(c)).join());
+      case "state":
+        states.put(c.name, new Values(c, client));
+        states.get(c.name).state.loaded().join();
+        return null;
+      case "values":
+        return states.get(c.name).describe();
       case "acknowledge":
         return inbox.subscription.acknowledge(inbox.newest).join();
       case "unsubscribe":
-        inbox.close();
+        if (inbox != null) inbox.close();
+        if (rooms.containsKey(c.name)) rooms.get(c.name).close();
+        if (states.containsKey(c.name)) states.get(c.name).state.close();
         return null;
       case "history":
         return history(c, client);
       case "presence":
         return watch(c, client);
       case "members":
-        return inbox.members.stream().map(each -> object("id", each.getId(), "data", each.getData(Map.class))).toList();
+        return describe(rooms.get(c.name).getPresence());
+      case "queryMembers":
+        Presence presence = client.members(c.topic).join();
+        return object("count", presence.getCount(), "members", describe(presence));
       case "checkConnection":
         client.checkConnection();
         return null;
@@ -321,7 +380,7 @@ public final class Adapter {
     }
   }
 
-  static CompletableFuture<PublishResult> publish(Command c, TidingsClient client) {
+  static PublishOptions options(Command c) {
     PublishOptions options = new PublishOptions().type(c.type).key(c.key).responseTopic(c.responseTopic);
     options.ifMatch(c.ifMatch);
     if (c.ttl != null) options.timeToLive(seconds(c.ttl));
@@ -330,6 +389,11 @@ public final class Adapter {
     if (c.close) options.closeTopic();
     if (c.correlation != null) options.correlationData(HEX.parseHex(c.correlation));
     if (c.properties != null) c.properties.forEach((name, all) -> all.forEach(value -> options.property(name, value)));
+    return options;
+  }
+
+  static CompletableFuture<PublishResult> publish(Command c, TidingsClient client) {
+    PublishOptions options = options(c);
     if (c.size != null) return client.publish(c.topic, "x".repeat(c.size), options);
     if (c.text != null) return client.publish(c.topic, c.text, options);
     if (c.hex != null) return client.publish(c.topic, HEX.parseHex(c.hex), options);
@@ -348,28 +412,17 @@ public final class Adapter {
     synchronized (inbox) {
       inbox.subscription = client.subscribe(c.filters, options, inbox);
     }
-    return await(c, inbox);
+    inboxes.put(c.name, inbox);
+    inbox.subscription.started().join();
+    return null;
   }
 
   static Void watch(Command c, TidingsClient client) {
-    SubscribeOptions options = new SubscribeOptions().watchPresence();
+    PresenceOptions options = new PresenceOptions();
     if (c.enter) options.enter().memberId(c.member).memberData(c.data);
-    Inbox inbox = new Inbox();
-    inbox.subscription = client.subscribe(c.topic, options, new SubscriptionListener() {
-      @Override
-      public void onMessage(Message message) {}
-
-      @Override
-      public void onPresence(Presence presence) {
-        inbox.members = presence.getMembers();
-      }
-    });
-    return await(c, inbox);
-  }
-
-  static Void await(Command c, Inbox inbox) {
-    inboxes.put(c.name, inbox);
-    inbox.subscription.started().join();
+    Room room = client.presence(c.topic, options, presence -> {});
+    rooms.put(c.name, room);
+    room.started().join();
     return null;
   }
 
@@ -406,6 +459,13 @@ public final class Adapter {
       body.putAll(object("attempt", job.getAttempt(), "text", job.getText()));
       fetch(c.url, body);
     });
+  }
+
+  static List<Map<String, Object>> describe(Presence presence) {
+    return presence.getMembers()
+        .stream()
+        .map(each -> object("id", each.getId(), "data", each.getData(Map.class)))
+        .toList();
   }
 
   static Map<String, Object> describe(PublishResult result) {

@@ -1,4 +1,3 @@
-import com.google.gson.JsonParseException;
 import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
 import java.net.InetSocketAddress;
@@ -6,9 +5,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Arrays;
-import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.Callable;
@@ -17,9 +15,7 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
-import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import okhttp3.Interceptor;
@@ -107,7 +103,11 @@ public final class Checks {
     client.subscribe(topic, connected).started().join();
     client.publish(topic, "one").join();
     connected.expect("one");
-    offline.subscribe(topic, waiting);
+    offline.subscribe(topic, waiting).add("other");
+    for (TidingsClient each : List.of(client, offline)) {
+      each.state(topic, (name, value) -> {});
+      each.presence(topic, new PresenceOptions(), presence -> {});
+    }
     Worker worker = offline.work("group", topic, job -> {});
     List<CompletableFuture<?>> calls = List.of(offline.publish(topic, ""), offline.history(topic, 1));
     offline.checkConnection();
@@ -229,23 +229,43 @@ public final class Checks {
 
   static void aPresenceErrorHasTheKindOfItsCode() throws Exception {
     String notice = "event: tidings.presence\ndata: {\"topic\":\"a\",\"code\":\"%s\",\"detail\":\"No.\"}\n\n";
-    String events = "id: 1\n\n" + notice.formatted("forbidden") + notice.formatted("presence-full");
-    Recorder listener = new Recorder() {
+    BlockingQueue<Kind> kinds = new LinkedBlockingQueue<>();
+    PresenceListener listener = new PresenceListener() {
       @Override
-      public void onPresenceError(String room, TidingsException error) {
-        calls.add(error.getKind());
+      public void onPresence(Presence presence) {}
+
+      @Override
+      public void onError(TidingsException error) {
+        kinds.add(error.getKind());
       }
     };
-    try (ShortStreams streams = new ShortStreams(false, () -> "0\n\n" + events)) {
-      streams.client.subscribe("a", new SubscribeOptions().watchPresence(), listener);
-      listener.expect(Kind.FORBIDDEN, Kind.LIMIT);
+    for (Map.Entry<String, Kind> code : Map.of("forbidden", Kind.FORBIDDEN, "presence-full", Kind.LIMIT).entrySet()) {
+      try (ShortStreams streams = new ShortStreams(false, () -> "0\n\n" + notice.formatted(code.getKey()))) {
+        kinds.clear();
+        equal(failure(streams.client.presence("a", new PresenceOptions(), listener).started()).getKind(),
+            code.getValue());
+        until(() -> kinds.take() == code.getValue());
+      }
+    }
+  }
+
+  static void allRoomsShareOneStream() throws Exception {
+    try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
+      Room watched = client.presence(topic, new PresenceOptions(), presence -> {});
+      equal(watched.started().join().getCount(), 0);
+      equal(failure(client.presence("private", new PresenceOptions(), presence -> {}).started()).getKind(),
+          Kind.FORBIDDEN);
+      for (String room : List.of(topic, "messages/ann"))
+        client.presence(room, new PresenceOptions().enter(), presence -> {}).started().join();
+      until(() -> watched.getPresence().getCount() == 1);
+      until(() -> connections() == 1);
     }
   }
 
   static void aServerCanAskWhoIsPresent() throws Exception {
     try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
       equal(client.members(topic).join().getCount(), 0);
-      client.subscribe(topic, new SubscribeOptions().enter().memberData(7), new Recorder());
+      client.presence(topic, new PresenceOptions().enter().memberData(7), presence -> {});
       until(() -> client.members(topic).join().getCount() == 1);
       Member member = client.members(topic).join().getMembers().get(0);
       equal(List.of(member.getId(), member.getData(Integer.class)), List.of("ann", 7));
@@ -320,124 +340,68 @@ public final class Checks {
       List<Message> messages = client.history(topic, 3).join();
       equal(messages.stream().map(Message::getText).toList(), List.of(json, "\"text\"", "null"));
       equal(messages.get(1).getJson(String.class), "text");
-      for (Message message : messages) fails(JsonParseException.class, () -> message.getJson(int[].class));
+      for (Message message : messages) fails(TidingsException.class, () -> message.getJson(int[].class));
     }
   }
 
-  static void aBadNewFilterLeavesTheOthersAlone() throws Exception {
-    Recorder listener = new Recorder();
-    try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
-      Subscription subscription = client.subscribe(topic, listener);
-      equal(failure(subscription.addFilters("a/#/b")).getKind(), Kind.INVALID_REQUEST);
-      equal(failure(subscription.addFilters("private")).getTopics(), List.of("private"));
-      equal(failure(subscription.setFilters(List.of("private"))).getKind(), Kind.FORBIDDEN);
-      client.publish(topic, "kept");
-      listener.expect("kept");
-      equal(subscription.getFilters(), Set.of(topic));
-
-      subscription.removeFilters(topic).join();
-      client.publish(topic, "away").join();
-      subscription.addFilters(topic).join();
-      client.publish(topic, "back");
-      listener.expect("back");
-    }
-  }
-
-  /** One call of addFilters, removeFilters or setFilters. The node refuses the filters that begin with "private". */
-  record Change(String verb, String filter) {
-    CompletableFuture<String> request(Subscription subscription) {
-      if (verb.equals("add")) return subscription.addFilters(filter);
-      return verb.equals("remove") ? subscription.removeFilters(filter) : subscription.setFilters(List.of(filter));
-    }
-
-    static Set<String> filtersAfter(List<Change> changes) {
-      Set<String> filters = new HashSet<>(Set.of(topic));
-      for (Change change : changes) {
-        if (change.verb.equals("set")) filters.clear();
-        filters.remove(change.filter);
-        if (!change.verb.equals("remove")) filters.add(change.filter);
+  static void aListenerCanWaitForAnAddedFilter() throws Exception {
+    CompletableFuture<Subscription> subscription = new CompletableFuture<>();
+    Recorder listener = new Recorder() {
+      @Override
+      public void onMessage(Message message) throws Exception {
+        if (message.getText().equals("join")) {
+          equal(failure(subscription.join().add("private")).getTopics(), List.of("private"));
+          subscription.join().add("joined/" + topic).join();
+          subscription.join().remove(topic);
+        }
+        super.onMessage(message);
       }
-      return filters;
-    }
-
-    static List<Change> accepted(List<Change> changes) {
-      Set<String> refused = filtersAfter(changes);
-      // A node does not say which of the new filters is not valid.
-      boolean isValid = !refused.contains("a/#/b");
-      refused.removeIf(filter -> isValid ? !filter.startsWith("private") : filter.equals(topic));
-      if (refused.isEmpty()) return changes;
-      return accepted(changes.stream().filter(c -> c.verb.equals("remove") || !refused.contains(c.filter)).toList());
-    }
-  }
-
-  static void aRefusedChangeLeavesNoTraceAlsoIfChangesOverlap() throws Exception {
-    List<Change> all = new ArrayList<>();
-    for (String filter : List.of(topic, "messages/ann", "private/1", "private/2", "a/#/b")) {
-      for (String verb : List.of("add", "remove", "set")) all.add(new Change(verb, filter));
-    }
-    AtomicReference<CompletableFuture<Void>> network = new AtomicReference<>(CompletableFuture.completedFuture(null));
-    Interceptor waitsForNetwork = chain -> {
-      network.get().join();
-      return chain.proceed(chain.request());
     };
-    OkHttpClient http = new OkHttpClient.Builder().addInterceptor(waitsForNetwork).build();
-    try (TidingsClient client = TidingsClient.builder(url).httpClient(http).token(() -> System.getenv("TOKEN")).build();
-        TidingsClient publisher = TidingsClient.builder(url).build()) {
-      for (Change first : all) {
-        List<Overlap> overlaps = new ArrayList<>();
-        for (Change second : all) overlaps.add(new Overlap(client, null, first, second));
-        String cursor = overlaps.stream().map(each -> each.subscription.started().join()).toList().get(0);
-        network.set(new CompletableFuture<>());
-        // These resume, and their changes come before they have started.
-        for (Change second : all) overlaps.add(new Overlap(client, cursor, first, second));
-        overlaps.forEach(Overlap::request);
-        publisher.publish(topic, "meanwhile").join();
-        network.get().complete(null);
-        for (Overlap overlap : overlaps) overlap.check();
-      }
-    }
-  }
-
-  /** A subscription with two changes, of which the second is made before a node has seen the first. */
-  static class Overlap {
-    final Recorder listener = new Recorder();
-    final List<Change> changes;
-    final Subscription subscription;
-    List<CompletableFuture<String>> results;
-
-    Overlap(TidingsClient client, String cursor, Change... changes) {
-      this.changes = List.of(changes);
-      subscription = client.subscribe(List.of(topic), new SubscribeOptions().cursor(cursor), listener);
-    }
-
-    void request() {
-      results = changes.stream().map(change -> change.request(subscription)).toList();
-    }
-
-    void check() throws InterruptedException {
-      List<Change> succeeded = new ArrayList<>();
-      for (int i = 0; i < changes.size(); i++) {
-        if (results.get(i).handle((cursor, error) -> error == null).join()) succeeded.add(changes.get(i));
-      }
-      List<Change> accepted = Change.accepted(changes);
-      Set<String> filters = Change.filtersAfter(accepted);
-      // A removal needs no node, and is in effect at once.
-      boolean stays = filters.contains(topic) && !changes.get(0).equals(new Change("remove", topic));
-      Object message = stays ? listener.calls.poll(30, TimeUnit.SECONDS) : "meanwhile";
-      equal(Arrays.asList(changes, succeeded, subscription.getFilters(), message),
-          List.of(changes, accepted, filters, "meanwhile"));
-      subscription.close();
-    }
-  }
-
-  static void skippingRefusedFiltersNeverLeavesNone() throws Exception {
-    Recorder listener = new Recorder();
     try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
-      Subscription subscription = client.subscribe(List.of(topic), new SubscribeOptions().skipRefused(), listener);
-      subscription.started().join();
-      equal(failure(subscription.setFilters(List.of("private/1", "private/2"))).getKind(), Kind.FORBIDDEN);
-      subscription.addFilters("private/1", "messages/ann").join();
-      equal(subscription.getFilters(), Set.of(topic, "messages/ann"));
+      client.publish(topic, "join");
+      client.publish(topic, "arrives before the filter is removed").join();
+      subscription.complete(client.subscribe(topic, new SubscribeOptions().from(Start.earliest()), listener));
+      listener.expect("join");
+      client.publish("joined/" + topic, "joined");
+      listener.expect("joined");
+      equal(subscription.join().getFilters(), Set.of("joined/" + topic));
+    }
+  }
+
+  static void cancellingAnAddRemovesItsFilter() throws Exception {
+    CountDownLatch isCancelled = new CountDownLatch(1);
+    TokenProvider afterCancelling = () -> {
+      isCancelled.await();
+      return System.getenv("TOKEN");
+    };
+    try (TidingsClient client = TidingsClient.builder(url).token(afterCancelling).build()) {
+      Subscription subscription = client.subscribe(List.of(), new SubscribeOptions(), new Recorder());
+      subscription.add("messages/ann").cancel(false);
+      isCancelled.countDown();
+      subscription.add(topic).join();
+      equal(subscription.getFilters(), Set.of(topic));
+    }
+  }
+
+  static void aSlowStateListenerGetsTheNewestValueAndMayThrow() throws Exception {
+    BlockingQueue<String> calls = new LinkedBlockingQueue<>();
+    CountDownLatch isCurrent = new CountDownLatch(1);
+    StateListener listener = (name, value) -> {
+      calls.add(value.getText());
+      isCurrent.await();
+      value.getJson(int[].class);
+    };
+    try (TidingsClient client = TidingsClient.builder(url).build()) {
+      client.set(topic, "first", new PublishOptions().property("to", "a&b+é").correlationData(new byte[] {-1})).join();
+      Message first = client.get(topic).join().getMessage();
+      equal(List.of(first.getProperties(), first.getCorrelationData()[0]),
+          List.of(Map.of("to", List.of("a&b+é")), (byte) -1));
+      LiveState state = client.state(topic, listener);
+      equal(calls.take(), "first");
+      for (int i = 1; i <= 20; i++) client.set(topic, "" + i);
+      until(() -> state.get(topic).getText().equals("20"));
+      isCurrent.countDown();
+      equal(calls.take(), "20");
     }
   }
 
@@ -454,7 +418,7 @@ public final class Checks {
     try (TidingsClient client = TidingsClient.builder(url).httpClient(http).build()) {
       Subscription subscription = client.subscribe(topic, listener);
       subscription.started().join();
-      CompletableFuture<String> change = subscription.setFilters(List.of("other"));
+      CompletableFuture<String> change = subscription.add("other");
       client.publish(topic, "kept");
       equal(failure(change).getKind(), Kind.LIMIT);
       listener.expect("kept");
@@ -502,9 +466,9 @@ public final class Checks {
     };
     try (TidingsClient client = TidingsClient.builder(url).token(afterChaining).build()) {
       Subscription subscription = client.subscribe(topic, new Recorder());
-      Runnable waitForChange = () -> failure(subscription.addFilters("private"));
-      List<CompletableFuture<?>> chained = List.of(subscription.started().thenRun(waitForChange),
-          subscription.addFilters("messages/ann").thenRun(waitForChange));
+      Runnable waitForChange = () -> failure(subscription.add("private"));
+      List<CompletableFuture<?>> chained = List.of(
+          subscription.started().thenRun(waitForChange), subscription.add("messages/ann").thenRun(waitForChange));
       isChained.countDown();
       chained.forEach(CompletableFuture::join);
     }

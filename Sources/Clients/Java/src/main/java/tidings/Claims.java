@@ -38,6 +38,10 @@ final class Claims {
     return left > 0 ? now + Math.max(left / 2, left - RENEWAL_MILLIS) : Long.MAX_VALUE;
   }
 
+  long expiry() {
+    return expiry;
+  }
+
   /** A filter with wildcards has no grant, and a topic that the token allows needs none. */
   boolean needsGrant(String filter, boolean toPublish) {
     return !hasWildcard(filter) && (toPublish ? writable : readable).stream().noneMatch(each -> matches(each, filter));
@@ -47,7 +51,7 @@ final class Claims {
     return filter.contains("+") || filter.contains("#");
   }
 
-  private static boolean matches(String filter, String topic) {
+  static boolean matches(String filter, String topic) {
     if (topic.startsWith("$") && !filter.startsWith("$")) return false;
     String[] wanted = filter.split("/", -1);
     String[] levels = topic.split("/", -1);

@@ -60,6 +60,11 @@ final class Credentials {
       return this;
     }
 
+    /** If this device's clock is wrong, only the node can tell. */
+    boolean hasExpired() {
+      return renewalTime != Long.MAX_VALUE && System.currentTimeMillis() >= claims.expiry();
+    }
+
     private boolean isStale() {
       return call.isDone() && (failure != null || System.currentTimeMillis() >= renewalTime);
     }

@@ -15,6 +15,10 @@ final class EventStream {
     String type = "";
     String data;
 
+    Fields fields() {
+      return new Fields(data == null ? "{}" : data);
+    }
+
     /** Returns the message in it, or null for a notice, such as one that a newer node has added. */
     Fields message() {
       if (data == null) return null;

@@ -2,188 +2,178 @@ package tidings;
 
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.Collections;
-import java.util.LinkedHashSet;
+import java.util.IdentityHashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
-import java.util.Set;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
+import tidings.Filter.State;
+import tidings.TidingsException.Kind;
 
 /**
- * The filters of a subscription, and its cursor. The cursor is opaque, so only the node can extend it to a new filter.
- * A filter counts as added until a request with it has returned a cursor.
+ * The filters of one stream. It gets their grants while the stream runs, so a grant that fails or hangs holds up no
+ * other filter. All methods but {@link #prove} expect that the caller holds the lock.
  */
 final class Filters {
-  /** What a request asks for. Its sets never change. */
-  static final class Snapshot {
-    final String cursor;
-    final Set<String> topics;
-    final Set<String> covered;
-    final Set<String> added;
+  /** What a node's refusal means for a filter. */
+  enum Remedy {
+    /** The request had no grant for it. */
+    AWAIT_GRANT,
+    /** Its credentials are discarded, and new ones get one attempt. */
+    RENEW,
+    BACK_OFF,
+    NONE
+  }
 
-    Snapshot(String cursor, Set<String> topics, Set<String> covered, Set<String> added) {
-      this.cursor = cursor;
-      this.topics = topics;
-      this.covered = covered;
-      this.added = added;
+  private final Transport transport;
+  private final Object lock;
+  private final Runnable onReady;
+  private final BiConsumer<Filter, TidingsException> onLost;
+  private final Map<String, Filter> byName = new LinkedHashMap<>();
+
+  /** The two functions are called with the lock. */
+  Filters(Transport transport, Object lock, Runnable onReady, BiConsumer<Filter, TidingsException> onLost) {
+    this.transport = transport;
+    this.lock = lock;
+    this.onReady = onReady;
+    this.onLost = onLost;
+  }
+
+  Filter find(String name) {
+    return byName.get(name);
+  }
+
+  Filter create(String name) {
+    return byName.computeIfAbsent(name, Filter::new);
+  }
+
+  void remove(Filter filter) {
+    byName.remove(filter.name, filter);
+    filter.state = State.GONE;
+  }
+
+  int size() {
+    return byName.size();
+  }
+
+  boolean any(Predicate<Filter> condition) {
+    return byName.values().stream().anyMatch(condition);
+  }
+
+  List<Filter> select(Predicate<Filter> condition) {
+    return byName.values().stream().filter(condition).collect(Collectors.toList());
+  }
+
+  /** Makes filters ready as soon as they have their grants. After a failure, it backs off first. */
+  void prepare(List<Filter> filters, TidingsException failure) {
+    if (filters.isEmpty()) return;
+    int failures = 0;
+    for (Filter filter : filters) {
+      filter.state = State.WAITING;
+      filter.lastFailure = failure;
+      if (failure != null) failures = Math.max(failures, ++filter.failures);
     }
-  }
-
-  /** There is no filter to ask for. */
-  static final class NoneException extends RuntimeException {
-    private static final long serialVersionUID = 1;
-  }
-
-  /** A change that is not in effect yet. */
-  private static final class Change {
-    final CompletableFuture<String> future = new CompletableFuture<>();
-    final Predicate<String> keeps;
-    final Set<String> adds;
-
-    Change(Predicate<String> keeps, Collection<String> adds) {
-      this.keeps = keeps;
-      this.adds = new LinkedHashSet<>(adds);
+    if (failure == null) {
+      fetchToken(filters);
+      return;
     }
-
-    Set<String> applyTo(Set<String> before) {
-      Set<String> after = select(before, filter -> keeps.test(filter) || adds.contains(filter));
-      after.addAll(adds);
-      return after;
-    }
+    long delay = transport.backoffMillis(failure, failures);
+    transport.threads.pool().execute(() -> transport.reportRetry(failure, delay));
+    transport.threads.schedule(delay, () -> {
+      synchronized (lock) {
+        fetchToken(waiting(filters));
   }
+});
+}
 
-  private final Task task;
-  private final List<Change> changes = new ArrayList<>();
-  /** The filters before the first of the changes. */
-  private Set<String> unchanged;
-  /** The filters after all changes. */
-  private Set<String> wanted;
-  /** The filters that the cursor is for. A removed one stays until its change is in effect, because that can fail. */
-  private Set<String> madeFor;
-  private volatile Snapshot state;
-  /** The request whose further cursors change nothing else, which saves comparing the filters for each message. */
-  private Snapshot settled;
-  private Throwable endedWith;
+private void fetchToken(List<Filter> filters) {
+  if (filters.isEmpty()) return;
+  Credentials.Entry token = transport.token();
+  whenDone(token, filters, waiting -> fetchGrants(waiting, token));
+}
 
-  Filters(Collection<String> topics, String cursor, Set<String> added, Task task) {
-    this.task = task;
-    wanted = new LinkedHashSet<>(topics);
-    madeFor = cursor == null ? wanted : select(wanted, filter -> !added.contains(filter));
-    update(cursor);
+/** The filters of each call of the application's function continue on their own. */
+private void fetchGrants(List<Filter> filters, Credentials.Entry token) {
+  Map<Filter, Credentials.Entry> grants = new IdentityHashMap<>();
+  Map<CompletableFuture<Void>, List<Filter>> calls = new LinkedHashMap<>();
+  for (Filter filter : filters) {
+    grants.put(filter, transport.grantFor(filter.name, token, false));
+    calls.computeIfAbsent(grants.get(filter).call, call -> new ArrayList<>()).add(filter);
   }
-
-  Snapshot snapshot() {
-    return state;
-  }
-
-  boolean hasAny() {
-    return !state.topics.isEmpty();
-  }
-
-  /** Removes the filters that are not to be kept, and then adds some. */
-  CompletableFuture<String> change(Predicate<String> keeps, Collection<String> adds) {
-    Change change = new Change(keeps, adds);
-    synchronized (this) {
-      if (changes.isEmpty()) unchanged = wanted;
-      changes.add(change);
-      Set<String> after = change.applyTo(wanted);
-      if (endedWith == null && !after.equals(wanted)) {
-        wanted = after;
-        update(state.cursor);
-        // Retained messages would come again if the first stream ended before its cursor.
-        if (state.cursor != null) task.wake();
-        task.signal();
+  for (List<Filter> asked : calls.values()) {
+    whenDone(grants.get(asked.get(0)), asked, waiting -> {
+      for (Filter filter : waiting) {
+        filter.state = State.READY;
+        filter.grant = grants.get(filter);
+        filter.lastFailure = null;
       }
-    }
-    completeChanges();
-    return change.future;
+      onReady.run();
+    });
   }
+}
 
-  /** Takes a cursor from the stream of this request. */
-  void advance(String cursor, Snapshot request) {
-    synchronized (this) {
-      if (request == settled) {
-        state = new Snapshot(cursor, state.topics, state.covered, state.added);
-        return;
-      }
-      madeFor = request.topics;
-      update(cursor);
-      settled = request;
-      if (!state.topics.equals(request.topics)) task.wake();
-    }
-    completeChanges();
-  }
+private void whenDone(Credentials.Entry entry, List<Filter> filters, Consumer<List<Filter>> next) {
+    entry.call.thenRunAsync(() -> {
+      synchronized (lock) {
+        TidingsException failure = entry.failure();
+        List<Filter> waiting = waiting(filters);
+        if (waiting.isEmpty() || transport.threads.isClosed()) return;
+        if (failure == null) {
+    next.accept(waiting);
+        } else if (failure.getKind() == Kind.UNAVAILABLE) {
+    prepare(waiting, failure);
+        } else {
+    for (Filter filter : waiting) onLost.accept(filter, failure);
+        }
+}
+}, this::later);
+}
 
-  /** Removes filters. With an error, each change that asks for one of them fails, as if it had never been made. */
-  void drop(Set<String> refused, TidingsException error) {
-    List<Change> failed;
-    synchronized (this) {
-      madeFor = select(madeFor, filter -> !refused.contains(filter));
-      unchanged = select(changes.isEmpty() ? wanted : unchanged, filter -> !refused.contains(filter));
-      failed = takeChanges(change -> error != null && !Collections.disjoint(change.adds, refused));
-      wanted = unchanged;
-      for (Change change : changes) {
-        change.adds.removeAll(refused);
-        wanted = change.applyTo(wanted);
-      }
-      update(state.cursor);
-    }
-    for (Change change : failed) change.future.completeExceptionally(error);
-    completeChanges();
-  }
+/** One thread serves all filters, however many calls add them. */
+private void later(Runnable work) {
+  transport.threads.schedule(0, work);
+}
 
-  synchronized void forgetCursor() {
-    madeFor = wanted;
-    update(null);
-  }
+private static List<Filter> waiting(List<Filter> filters) {
+  return filters.stream().filter(filter -> filter.state == State.WAITING).collect(Collectors.toList());
+}
 
-  void end(Throwable reason) {
-    synchronized (this) {
-      endedWith = reason;
-    }
-    completeChanges();
-  }
-
-  /** Until there is a cursor, new filters wait. They would otherwise share the start, such as the earliest message. */
-  private void update(String cursor) {
-    settled = null;
-    Set<String> covered = select(wanted, madeFor::contains);
-    if (cursor == null) {
-      madeFor = covered.isEmpty() ? wanted : covered;
-      state = new Snapshot(null, madeFor, madeFor, Collections.emptySet());
-    } else {
-      state = new Snapshot(cursor, wanted, covered, select(wanted, filter -> !covered.contains(filter)));
+/**
+ * Returns the grants that the application provides in time, or else the last ones while they are valid. The node
+ * refuses a filter without one, unless a rule allows it.
+ */
+Proof prove(Collection<Filter> filters, Task task) {
+  Proof fetched = transport.proveInTime(Filter.names(filters), task);
+  Proof proof = new Proof(fetched.token);
+  synchronized (lock) {
+    for (Filter filter : filters) {
+      filter.grant = fetched.grants.getOrDefault(filter.name, filter.grant);
+      if (filter.grant != null && !filter.grant.hasExpired()) proof.grants.put(filter.name, filter.grant);
     }
   }
+  return proof;
+}
 
-  private void completeChanges() {
-    List<Change> done;
-    String cursor;
-    Throwable error;
-    synchronized (this) {
-      cursor = state.cursor;
-      error = endedWith;
-      boolean isInEffect = wanted.isEmpty() || cursor != null && state.added.isEmpty();
-      if (isInEffect) madeFor = state.covered;
-      done = takeChanges(change -> isInEffect || error != null);
-    }
-    for (Change change : done) {
-      if (error == null) {
-        change.future.complete(cursor);
-      } else {
-        change.future.completeExceptionally(error);
-      }
-    }
-  }
+Remedy judge(Filter filter, TidingsException refusal, Proof proof) {
+  if (refusal.getKind() == Kind.UNAVAILABLE) return Remedy.BACK_OFF;
+  if (!refusal.isRefusal()) return Remedy.NONE;
+  if (!proof.grants.containsKey(filter.name)) return Remedy.AWAIT_GRANT;
+  if (filter.isRenewed || !transport.renew(proof.forTopic(filter.name))) return Remedy.NONE;
+  filter.isRenewed = true;
+  filter.grant = null;
+  return Remedy.RENEW;
+}
 
-  private List<Change> takeChanges(Predicate<Change> condition) {
-    List<Change> taken = changes.stream().filter(condition).collect(Collectors.toList());
-    changes.removeAll(taken);
-    return taken;
+/** A node has not refused these filters. */
+void accept(Collection<Filter> filters, Proof proof) {
+  for (Filter filter : filters) {
+    filter.isRenewed = false;
+    filter.failures = 0;
+    filter.grant = proof.grants.get(filter.name);
   }
-
-  private static Set<String> select(Set<String> filters, Predicate<String> condition) {
-    return filters.stream().filter(condition).collect(Collectors.toCollection(LinkedHashSet::new));
-  }
+}
 }

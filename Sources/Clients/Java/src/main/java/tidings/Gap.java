@@ -1,5 +1,6 @@
 package tidings;
 
+import java.util.Collections;
 import java.util.List;
 import org.jetbrains.annotations.NotNull;
 import org.jetbrains.annotations.Nullable;
@@ -7,13 +8,13 @@ import org.jetbrains.annotations.Nullable;
 /** Messages may be missing, so reload what you have built from them. The subscription continues. A gap can repeat. */
 public final class Gap {
   private final String reason;
-  private final List<String> topics;
-  private final String cursor;
+  // The subscription sets these before the listener gets the gap.
+  List<String> topics;
+  String cursor;
 
-  Gap(Fields notice, String cursor) {
+  Gap(Fields notice) {
     reason = notice.string("reason");
     topics = notice.strings("topics");
-    this.cursor = cursor;
   }
 
   /**
@@ -28,7 +29,7 @@ public final class Gap {
   /** Returns the filters that may have lost messages. */
   @NotNull
   public List<String> getTopics() {
-    return topics;
+    return Collections.unmodifiableList(topics);
   }
 
   /** Returns the cursor with which a new subscription continues after this gap. */

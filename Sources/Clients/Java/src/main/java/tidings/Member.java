@@ -1,6 +1,7 @@
 package tidings;
 
 import com.google.gson.Gson;
+import java.util.Objects;
 import org.jetbrains.annotations.NotNull;
 import org.jetbrains.annotations.Nullable;
 
@@ -30,6 +31,10 @@ public final class Member {
   @Nullable
   public <T> T getData(@NotNull Class<T> valueType) {
     return gson.fromJson(data, valueType);
+  }
+
+  boolean isSameAs(Member other) {
+    return other != null && id.equals(other.id) && Objects.equals(data, other.data);
   }
 
   @Override

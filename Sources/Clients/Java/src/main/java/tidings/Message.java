@@ -8,31 +8,43 @@ import com.google.gson.JsonParseException;
 import java.lang.reflect.Type;
 import java.time.DateTimeException;
 import java.time.Instant;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Base64;
 import java.util.Collections;
+import java.util.Date;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Objects;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import okhttp3.Headers;
+import okio.Buffer;
 import org.jetbrains.annotations.NotNull;
 import org.jetbrains.annotations.Nullable;
 
 /** A message of a subscription or a history. It is immutable. */
 public class Message {
+  /** What a message counts in memory, besides its payload and topic. */
+  static final int OVERHEAD_BYTES = 512;
+  private static final Pattern ESCAPE = Pattern.compile("%([0-9A-Fa-f]{2})");
+
   private final Gson gson;
   private final String topic;
   private final String type;
   private final String contentType;
   private final String sender;
   private final String position;
-  private final String cursor;
   private final String responseTopic;
   private final Instant time;
   private final boolean retained;
   private final byte[] payload;
   private final byte[] correlationData;
   private final Map<String, List<String>> properties = new LinkedHashMap<>();
+  /** The subscription sets it before the listener gets the message. */
+  String cursor;
 
   Message(Fields event, String cursor, Gson gson) {
     this.gson = gson;
@@ -55,6 +67,58 @@ public class Message {
     } catch (DateTimeException | IllegalArgumentException e) {
       throw new JsonParseException(e);
     }
+  }
+
+  /** Reads a current value, whose attributes are in the headers of the response. */
+  Message(String topic, byte[] payload, Headers headers, Gson gson) {
+    this.gson = gson;
+    this.topic = topic;
+    this.payload = payload;
+    type = headers.get("Tidings-Event");
+    contentType = headers.get("Content-Type");
+    position = headers.get("Tidings-Position");
+    cursor = headers.get("Tidings-Cursor");
+    sender = unescapeText(headers.get("Tidings-Sender"));
+    responseTopic = unescapeText(headers.get("Tidings-Response-Topic"));
+    correlationData = unescape(headers.get("Tidings-Correlation-Data"));
+    retained = true;
+    // A proxy may have removed the header.
+    Date modified = headers.getDate("Last-Modified");
+    time = modified == null ? Instant.EPOCH : modified.toInstant();
+    for (String list : headers.values("Tidings-Properties")) {
+      for (String pair : list.split("&")) {
+        String[] parts = pair.split("=", 2);
+        properties.computeIfAbsent(unescapeText(parts[0]), name -> new ArrayList<>())
+            .add(parts.length == 2 ? unescapeText(parts[1]) : "");
+      }
+    }
+  }
+
+  private static String unescapeText(String header) {
+    return header == null ? null : new String(unescape(header), UTF_8);
+  }
+
+  /** Unlike URLDecoder, this leaves "+" alone, and keeps bytes that are not text. */
+  private static byte[] unescape(String header) {
+    if (header == null) return null;
+    Buffer bytes = new Buffer();
+    Matcher escape = ESCAPE.matcher(header);
+    int end = 0;
+    for (; escape.find(); end = escape.end()) {
+      bytes.writeUtf8(header, end, escape.start()).writeByte(Integer.parseInt(escape.group(1), 16));
+    }
+    return bytes.writeUtf8(header, end, header.length()).readByteArray();
+  }
+
+  /** What the message counts towards a limit of memory. */
+  long cost() {
+    return payload.length + topic.length() + OVERHEAD_BYTES;
+  }
+
+  /** It also compares the payload, because a restored cluster can use a position again. */
+  boolean isSameAs(Message other) {
+    return other != null && Objects.equals(position, other.position) && time.equals(other.time)
+        && Arrays.equals(payload, other.payload);
   }
 
   /**
@@ -99,7 +163,7 @@ public class Message {
   /**
    * Parses the payload with the client's {@link Gson}.
    *
-   * @throws JsonParseException if the payload is empty, null, or not JSON of this type
+   * @throws TidingsException of the kind {@code INVALID_VALUE}, if the payload is empty, null, or not JSON of this type
    */
   @NotNull
   public <T> T getJson(@NotNull Class<T> valueType) {
@@ -109,9 +173,14 @@ public class Message {
   /** Like {@link #getJson(Class)}, for a generic type from Gson's {@code TypeToken}. */
   @NotNull
   public <T> T getJson(@NotNull Type valueType) {
-    T value = gson.fromJson(getText(), valueType);
-    if (value == null) throw new JsonParseException("The message on '" + topic + "' is empty or null.");
-    return value;
+    try {
+      T value = gson.fromJson(getText(), valueType);
+      if (value == null) throw new JsonParseException("It is empty or null.");
+      return value;
+    } catch (JsonParseException e) {
+      String text = "Cannot decode message " + position + " of '" + topic + "': " + e.getMessage();
+      throw new TidingsException(TidingsException.Kind.INVALID_VALUE, text, e);
+    }
   }
 
   /** Returns the event type, such as {@code created}. The node's own types begin with {@code tidings.} */

@@ -10,9 +10,6 @@ import tidings.TidingsException.Outcome;
 
 /** A call of publish that has no outcome yet. The lock of the {@link Publisher} guards its fields. */
 final class Outgoing {
-  /** What a message counts in the queue, besides its event. */
-  private static final int OVERHEAD_BYTES = 400;
-
   final CompletableFuture<PublishResult> future = new CompletableFuture<>();
   final String topic;
   final String key;
@@ -46,7 +43,7 @@ final class Outgoing {
   }
 
   int cost() {
-    return event.length + OVERHEAD_BYTES;
+    return event.length + Message.OVERHEAD_BYTES;
   }
 
   boolean mayBeStored() {

@@ -42,6 +42,11 @@ public final class Presence {
     return Collections.unmodifiableList(new ArrayList<>(members.values()));
   }
 
+  boolean isSameAs(Presence other) {
+    return other != null && count == other.count && members.size() == other.members.size()
+        && members.values().stream().allMatch(member -> member.isSameAs(other.members.get(member.getId())));
+  }
+
   @Override
   public String toString() {
     return "Presence{topic=" + topic + ", count=" + count + "}";

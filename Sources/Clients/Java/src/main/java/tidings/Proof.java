@@ -1,8 +1,11 @@
 package tidings;
 
+import java.util.ArrayList;
+import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.stream.Collectors;
 
 /** The token and the grants of one request. */
@@ -10,6 +13,8 @@ final class Proof {
   final Credentials.Entry token;
   /** By topic. */
   final Map<String, Credentials.Entry> grants = new LinkedHashMap<>();
+  /** The grants that the stream of this request has got, also later. */
+  private Set<String> seen;
 
   Proof(Credentials.Entry token) {
     this.token = token;
@@ -20,6 +25,19 @@ final class Proof {
     Proof part = new Proof(token);
     part.grants.put(topic, grants.getOrDefault(topic, Credentials.NONE));
     return part;
+  }
+
+  synchronized List<String> topics() {
+    return new ArrayList<>(grants.keySet());
+  }
+
+  /** Returns the grants of a newer proof that the stream has not got yet, and counts them as sent. */
+  synchronized List<String> adopt(Proof newer) {
+    if (seen == null) seen = new HashSet<>(grantValues());
+    List<String> unseen = newer.grantValues();
+    unseen.removeAll(seen);
+    seen = new HashSet<>(newer.grantValues());
+    return unseen;
   }
 
   List<String> grantValues() {

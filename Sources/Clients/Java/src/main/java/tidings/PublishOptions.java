@@ -38,7 +38,10 @@ public final class PublishOptions {
     return set("ttl", time.plusNanos(999_999).toMillis() + "ms");
   }
 
-  /** Publishes only if the topic's newest message has this position. {@code "0"} requires an empty topic. */
+  /**
+   * Publishes only if the topic still has this {@linkplain CurrentValue#getVersion() version}, or if its newest message
+   * has this position. {@code "0"} requires an empty topic.
+   */
   @NotNull
   public PublishOptions ifMatch(@Nullable String position) {
     return set("ifMatch", position);
@@ -88,6 +91,12 @@ public final class PublishOptions {
   @NotNull
   public PublishOptions correlationData(byte @Nullable[] data) {
     return set("correlationData_base64", data == null ? null : Base64.getEncoder().encodeToString(data));
+  }
+
+  PublishOptions copy() {
+    PublishOptions copy = new PublishOptions();
+    event.entrySet().forEach(field -> copy.event.add(field.getKey(), field.getValue().deepCopy()));
+    return copy;
   }
 
   private PublishOptions set(String name, String value) {

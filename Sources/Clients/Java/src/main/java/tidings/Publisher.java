@@ -3,6 +3,7 @@ package tidings;
 import com.google.gson.JsonObject;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.HashMap;
@@ -310,17 +311,15 @@ final class Publisher {
   }
 
   private void settleAnswers(Batch batch, Map<Outgoing, Verdict> verdicts, Transport.Attempt attempt) {
-    verdicts.replaceAll((message, verdict) -> {
-      if (verdict.action != Action.REFUSE) return verdict;
-      // An earlier attempt has got the same response, or this one would be a duplicate.
-      if (!verdict.failure.isRefusal()) message.isUncertain = false;
-      return refusal(batch, message, verdict.failure);
-    });
+    verdicts.replaceAll(
+        (message, verdict) -> verdict.action == Action.REFUSE ? refusal(batch, message, verdict.failure) : verdict);
     backOff(settle(batch, verdicts, attempt));
   }
 
   /** Gives a message one more attempt if new credentials may allow it. */
   private Verdict refusal(Batch batch, Outgoing message, TidingsException failure) {
+    // An earlier attempt has got the same response, or this one would be a duplicate.
+    if (Arrays.asList(400, 409, 412, 413).contains(failure.status)) message.isUncertain = false;
     boolean isAboutAccess = failure.status == 401 || failure.status == 403;
     if (isAboutAccess && !message.isRenewed && transport.renew(batch.proof.forTopic(message.topic))
         && message.isStored) {

@@ -5,6 +5,7 @@ import java.util.Collection;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.function.Function;
 
 /** A request to any node, which is safe to repeat. */
 final class Query {
@@ -37,6 +38,8 @@ final class Query {
   boolean acceptsNotFound;
   /** A subscription can do without some of these filters. If a limit refuses them again and again, it fails. */
   boolean addsFilters;
+  /** Replaces the wait for the grants of all topics. */
+  Function<Task, Proof> prover;
 
   Query(Type type, Collection<String> topics, String... path) {
     this.type = type;

@@ -6,7 +6,7 @@ import java.time.Instant;
 import java.time.temporal.ChronoUnit;
 import org.jetbrains.annotations.NotNull;
 
-/** Where a subscription or a new consumer group starts. */
+/** Where a subscription, an added filter or a new consumer group starts. */
 public final class Start {
   final String parameter;
   final JsonPrimitive value;
@@ -44,6 +44,19 @@ public final class Start {
   @NotNull
   public static Start retained() {
     return new Start("retained", new JsonPrimitive(true));
+  }
+
+  /** For a filter that was set aside. */
+  static Start after(String cursor) {
+    return new Start("addedCursor", new JsonPrimitive(cursor));
+  }
+
+  boolean isSameAs(Start other) {
+    return parameter.equals(other.parameter) && value.equals(other.value);
+  }
+
+  boolean suitsAddedFilter() {
+    return !parameter.equals("since") || isSameAs(latest());
   }
 
   void addTo(JsonObject body) {

@@ -16,10 +16,6 @@ public final class SubscribeOptions {
   String consumer;
   boolean newest;
   boolean skipsRefused;
-  boolean watches;
-  boolean enters;
-  String member;
-  Object memberData;
 
   /** Creates the options of a subscription to new messages. */
   public SubscribeOptions() {}
@@ -39,7 +35,8 @@ public final class SubscribeOptions {
   }
 
   /**
-   * Names the filters that you did not have when you stored the cursor. Otherwise they can replay all their history.
+   * Names the filters that you did not have when you stored the cursor. They start with new messages. Otherwise they
+   * can replay all their history.
    */
   @NotNull
   public SubscribeOptions added(@NotNull Collection<String> filters) {
@@ -71,34 +68,6 @@ public final class SubscribeOptions {
   @NotNull
   public SubscribeOptions skipRefused() {
     skipsRefused = true;
-    return this;
-  }
-
-  /** Tells {@link SubscriptionListener#onPresence} who is present, for each filter without a wildcard. */
-  @NotNull
-  public SubscribeOptions watchPresence() {
-    watches = true;
-    return this;
-  }
-
-  /** Makes the user present, for each filter without a wildcard. */
-  @NotNull
-  public SubscribeOptions enter() {
-    enters = true;
-    return this;
-  }
-
-  /** Sets the name under which the subscription {@linkplain #enter() enters}. By default, that is the user's name. */
-  @NotNull
-  public SubscribeOptions memberId(@Nullable String id) {
-    member = id;
-    return this;
-  }
-
-  /** Sets what others see of the member, as up to 1,024 bytes of JSON. */
-  @NotNull
-  public SubscribeOptions memberData(@Nullable Object data) {
-    memberData = data;
     return this;
   }
 }

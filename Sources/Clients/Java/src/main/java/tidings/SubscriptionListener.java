@@ -4,8 +4,9 @@ import java.util.logging.Level;
 import org.jetbrains.annotations.NotNull;
 
 /**
- * Receives what happens in a {@link Subscription}, one call at a time. While a call runs, the subscription reads
- * nothing, so a slow listener loses no stored message and fills no memory. If a call throws, the subscription ends with
+ * Receives what happens in a {@link Subscription}, one call at a time. A slow listener loses no stored
+ * message: the subscription holds about 1,000 messages or 4 MiB, and the rest waits in the cluster. If a call throws,
+ * the subscription ends with
  * {@link #onError}, and its cursor stays before that message.
  *
  * <p>By default, gaps, refusals and errors go to the logger {@code tidings} of {@code java.util.logging}.
@@ -20,13 +21,8 @@ public interface SubscriptionListener {
     Transport.LOG.warning("A subscription has missed messages: " + gap);
   }
 
-  /** Receives the members of a topic after each change, with {@link SubscribeOptions#watchPresence()}. */
-  default void onPresence(@NotNull Presence presence) throws Exception {}
-
-  /** Is called if the subscription cannot enter or watch a topic, for example a full one. Its messages continue. */
-  default void onPresenceError(@NotNull String topic, @NotNull TidingsException error) throws Exception {
-    Transport.LOG.warning("There is no presence in '" + topic + "'. " + error.getMessage());
-  }
+  /** Receives each state of the connection after {@link ConnectionState#CONNECTING}, ahead of waiting messages. */
+  default void onConnectionState(@NotNull ConnectionState state) throws Exception {}
 
   /** Is called when the subscription continues without a filter that the user may not read. */
   default void onRefused(@NotNull String filter, @NotNull TidingsException error) throws Exception {

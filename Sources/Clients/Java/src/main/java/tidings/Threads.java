@@ -88,6 +88,10 @@ final class Threads {
     return tasks;
   }
 
+  boolean isClosed() {
+    return closed;
+  }
+
   void checkOpen() {
     if (closed) throw new IllegalStateException("The client is closed.");
   }

@@ -40,6 +40,7 @@ public final class TidingsClient implements AutoCloseable {
   final Transport transport;
   final Gson gson;
   final Executor callbackExecutor;
+  final Rooms rooms;
   private final Publisher publisher;
 
   private TidingsClient(Builder builder) {
@@ -47,6 +48,7 @@ public final class TidingsClient implements AutoCloseable {
     gson = builder.gson == null ? new Gson() : builder.gson;
     callbackExecutor = builder.callbackExecutor;
     publisher = new Publisher(transport);
+    rooms = new Rooms(this);
   }
 
   /**
@@ -132,8 +134,8 @@ public final class TidingsClient implements AutoCloseable {
   }
 
   /**
-   * Subscribes to up to 1,024 filters on one connection. It returns at once, and connects in the background for as long
-   * as that takes; see {@link Subscription#started()}.
+   * Subscribes to up to 1,024 filters on one connection, or to none yet: see {@link Subscription#add}. It returns at
+   * once, and connects in the background for as long as that takes; see {@link Subscription#started()}.
    */
   @NotNull
   public Subscription subscribe(
@@ -142,6 +144,104 @@ public final class TidingsClient implements AutoCloseable {
     Subscription subscription = new Subscription(this, filters, options, requireNonNull(listener, "listener"));
     subscription.begin();
     return subscription;
+  }
+
+  /** Follows the current values of a filter, with the default options. */
+  @NotNull
+  public LiveState state(@NotNull String filter, @NotNull StateListener listener) {
+    return state(filter, new StateOptions(), listener);
+  }
+
+  /**
+   * Loads the current values of all topics that match a filter, and keeps them current. It returns at once, and
+   * connects in the background for as long as that takes; see {@link LiveState#loaded()}.
+   */
+  @NotNull
+  public LiveState state(@NotNull String filter, @NotNull StateOptions options, @NotNull StateListener listener) {
+    transport.threads.checkOpen();
+    LiveState state =
+        new LiveState(this, requireNonNull(filter, "filter"), options, requireNonNull(listener, "listener"));
+    state.begin();
+    return state;
+  }
+
+  /**
+   * Reads the current value of a topic, and its version. It does not wait for publishes that are not complete.
+   *
+   * @throws IllegalArgumentException for the topics "." and "..", which OkHttp cannot put into a path
+   */
+  @NotNull
+  public CompletableFuture<CurrentValue> get(@NotNull String topic) {
+    if (topic.matches("\\.{0,2}"))
+      throw new IllegalArgumentException("Cannot get the topic '" + topic + "'. Use state.");
+    Query query = new Query(Query.Type.CALL, topic, "topics", topic).acceptingNotFound();
+    return transport.call(query, response -> new CurrentValue(topic, response, gson));
+  }
+
+  /** Makes text the current value of a topic, with the default options. */
+  @NotNull
+  public CompletableFuture<PublishResult> set(@NotNull String topic, @NotNull String text) {
+    return set(topic, text, new PublishOptions());
+  }
+
+  /**
+   * Makes text the current value of a topic. It is a publish with {@link PublishOptions#retain()}. With {@link
+   * PublishOptions#ifMatch}, it fails with {@link Kind#CONFLICT} if another writer was faster.
+   */
+  @NotNull
+  public CompletableFuture<PublishResult> set(
+      @NotNull String topic, @NotNull String text, @NotNull PublishOptions options) {
+    return publish(topic, text, options.copy().retain());
+  }
+
+  /** Makes bytes the current value of a topic, like {@linkplain #set(String, String, PublishOptions) text}. */
+  @NotNull
+  public CompletableFuture<PublishResult> set(
+      @NotNull String topic, byte @NotNull[] bytes, @NotNull PublishOptions options) {
+    return publish(topic, bytes, options.copy().retain());
+  }
+
+  /** Makes JSON the current value of a topic, with the default options. */
+  @NotNull
+  public CompletableFuture<PublishResult> setJson(@NotNull String topic, @Nullable Object value) {
+    return setJson(topic, value, new PublishOptions());
+  }
+
+  /** Makes JSON the current value of a topic, like {@linkplain #set(String, String, PublishOptions) text}. */
+  @NotNull
+  public CompletableFuture<PublishResult> setJson(
+      @NotNull String topic, @Nullable Object value, @NotNull PublishOptions options) {
+    return publishJson(topic, value, options.copy().retain());
+  }
+
+  /** Removes the current value of a topic. */
+  @NotNull
+  public CompletableFuture<PublishResult> clear(@NotNull String topic) {
+    return clear(topic, new PublishOptions());
+  }
+
+  /** Removes the current value of a topic. Of the options, {@code ifMatch} and {@code key} apply. */
+  @NotNull
+  public CompletableFuture<PublishResult> clear(@NotNull String topic, @NotNull PublishOptions options) {
+    JsonObject event = new JsonObject();
+    event.addProperty("type", LiveState.CLEARED);
+    for (String name : new String[] {"ifMatch", "key"}) {
+      if (options.event.has(name)) event.add(name, options.event.get(name));
+    }
+    return publisher.publish(requireNonNull(topic, "topic"), event);
+  }
+
+  /**
+   * Follows who is present in a topic, and enters it if the options say so. It returns at once. All rooms of a client
+   * share one connection, unless the user enters them with different names or data.
+   */
+  @NotNull
+  public Room presence(@NotNull String topic, @NotNull PresenceOptions options, @NotNull PresenceListener listener) {
+    transport.threads.checkOpen();
+    if (Claims.hasWildcard(topic)) throw new IllegalArgumentException("Pass one topic, and not a filter: " + topic);
+    Room room = new Room(this, topic, options, requireNonNull(listener, "listener"));
+    rooms.add(room);
+    return room;
   }
 
   /** Returns the newest messages of a topic, oldest first. Fewer than {@code limit} are all that are stored. */
@@ -158,7 +258,7 @@ public final class TidingsClient implements AutoCloseable {
 
   /**
    * Like {@link #history}, but ends exactly where a subscription begins. Pass the result of {@link
-   * Subscription#started()} or {@link Subscription#addFilters}.
+   * Subscription#started()} or {@link Subscription#add}.
    */
   @NotNull
   public CompletableFuture<List<Message>> historyUpTo(@NotNull String topic, @Nullable String cursor, int limit) {
@@ -244,9 +344,9 @@ public final class TidingsClient implements AutoCloseable {
   }
 
   /**
-   * Ends all subscriptions and workers at once, and with them the client's connections and threads. Publishes that are
-   * not complete fail, so wait for them first. Later publishes fail too, and other calls throw {@link
-   * IllegalStateException}.
+   * Ends all subscriptions, states, rooms and workers at once, and with them the client's connections and threads.
+   * Publishes that are not complete fail, so wait for them first. Later publishes fail too, and other calls throw
+   * {@link IllegalStateException}.
    */
   @Override
   public void close() {
@@ -326,8 +426,8 @@ public final class TidingsClient implements AutoCloseable {
     }
 
     /**
-     * Calls {@linkplain SubscriptionListener listeners} on this executor, such as Android's main thread. By default,
-     * each subscription calls its listener on its own thread.
+     * Calls all listeners on this executor, such as Android's main thread. By default, they run on threads of the
+     * client, and may block.
      */
     @NotNull
     public Builder callbackExecutor(@NotNull Executor executor) {

@@ -35,7 +35,11 @@ public final class TidingsException extends RuntimeException {
     /** The client was closed, or an earlier message of the topic has an unknown outcome and could follow this one. */
     NOT_SENT,
     /** 32 MiB of messages are waiting to be sent. */
-    QUEUE_FULL
+    QUEUE_FULL,
+    /** The current values of a filter do not fit into {@link StateOptions#maxBytes}. */
+    TOO_LARGE,
+    /** {@link Message#getJson(Class)} has found other data than the expected JSON. */
+    INVALID_VALUE
   }
 
   /** Whether a publish that has failed may have stored its message anyway. */
@@ -56,6 +60,8 @@ public final class TidingsException extends RuntimeException {
   String key;
   /** The refused filters. */
   String[] topics = {};
+  /** The reason for each filter. */
+  private TidingsException[] refusals = {};
   /** How long the account has to wait for its limit. */
   Duration retryAfter;
   /** How long any other response asks the client to wait. */
@@ -83,6 +89,8 @@ public final class TidingsException extends RuntimeException {
         error.outcome = Outcome.UNKNOWN;
       }
       error.topics = problem.strings("topics").toArray(new String[0]);
+      error.refusals =
+          problem.objects("refused").stream().map(TidingsException::ofRefusal).toArray(TidingsException[] ::new);
       if (problem.has("retryAfter")) error.retryAfter = Duration.ofSeconds((int) problem.number("retryAfter", 0));
     } catch (JsonParseException e) {
       error = status == 410 ? null : describe(status, node + " answers with status " + status + ".", conflict);
@@ -96,6 +104,21 @@ public final class TidingsException extends RuntimeException {
   /** Converts the error in a notice of an event stream, which has a code instead of a status. */
   static TidingsException ofNotice(Fields notice) {
     return new TidingsException(kindOfCode(notice.string("code")), notice.string("detail"));
+  }
+
+  /** Converts the notice about a filter that a node has left out. */
+  static TidingsException ofRefusal(Fields notice) {
+    int status = (int) notice.number("status", 400);
+    TidingsException error = describe(status, notice.string("detail"), Kind.CONFLICT);
+    if (error == null) error = new TidingsException(Kind.INVALID_REQUEST, notice.string("detail"));
+    error.status = status;
+    error.topics = new String[] {notice.string("topic")};
+    return error;
+  }
+
+  /** Returns the reason for each filter, if a node has refused all filters of a request. */
+  List<TidingsException> refusals() {
+    return Collections.unmodifiableList(Arrays.asList(refusals));
   }
 
   private static Kind kindOfCode(String code) {
@@ -190,7 +213,7 @@ public final class TidingsException extends RuntimeException {
     return key;
   }
 
-  /** Returns the filters of a subscription that are refused, if the node has listed them. */
+  /** Returns the refused filter of a subscription, or the topic of a room. For other calls, the list is empty. */
   @NotNull
   public List<String> getTopics() {
     return Collections.unmodifiableList(Arrays.asList(topics));

@@ -23,6 +23,7 @@ import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 import java.util.function.Function;
 import java.util.function.Supplier;
 import java.util.logging.Level;
@@ -58,6 +59,8 @@ final class Transport {
   private static final int STREAM_TIMEOUT_SECONDS = 45;
   /** A node may still count the stream that a subscription has just closed. */
   private static final int RETRIES_AT_LIMIT = 2;
+  /** After this time, the other filters of a stream continue without the one whose grant is missing. */
+  private static final long MAX_GRANT_WAIT_MILLIS = 1_000;
   private static final long MAX_ERROR_BYTES = 1 << 20;
   private static final Pattern NOT_TLS = Pattern.compile("nrecognized SSL|parse TLS packet|WRONG_VERSION_NUMBER");
   private static final List<Protocol> HTTP_1_1 = Collections.singletonList(Protocol.HTTP_1_1);
@@ -112,10 +115,25 @@ final class Transport {
 
   /** Waits for the token, and for the grants to read those topics that the token does not allow. */
   Proof prove(Collection<String> topics, Task task) {
-    Proof proof = new Proof(tokens.lookUp(Credentials.TOKEN).await(task));
+    Proof proof = new Proof(token().await(task));
     for (String topic : topics) proof.grants.put(topic, grantFor(topic, proof.token, false));
     for (Credentials.Entry grant : proof.grants.values()) grant.await(task);
     return proof;
+  }
+
+  /** Like {@link #prove}, but leaves out the grants that fail or take too long. */
+  Proof proveInTime(Collection<String> topics, Task task) {
+    Proof proof = new Proof(token().await(task));
+    for (String topic : topics) proof.grants.put(topic, grantFor(topic, proof.token, false));
+    long deadline = now() + MAX_GRANT_WAIT_MILLIS;
+    for (Credentials.Entry grant : proof.grants.values()) task.await(grant.call, deadline - now());
+    proof.grants.values().removeIf(grant -> !grant.isUsable());
+    return proof;
+  }
+
+  /** Returns at once, while the application may still be fetching the token. */
+  Credentials.Entry token() {
+    return tokens.lookUp(Credentials.TOKEN);
   }
 
   /** Returns at once, while the application may still be fetching the grant. */
@@ -155,16 +173,11 @@ final class Transport {
     private int refusalsAtLimit;
     private Attempt attempt;
     private boolean mayRenew = true;
+    private Consumer<TidingsException> onFailure = failure -> {};
 
     Retries(Task task, long deadline) {
       this.task = task;
       this.deadline = deadline;
-    }
-
-    /** Makes the first refusal final, because the credentials are new. */
-    Retries withoutRenewal() {
-      mayRenew = false;
-      return this;
     }
 
     /** Asks for the query before each attempt, because the cursor and the filters can change in between. */
@@ -174,7 +187,7 @@ final class Transport {
         attempt = new Attempt(queries.get(), task);
         Proof proof = null;
         try {
-          proof = prove(attempt.query.topics, task);
+          proof = attempt.query.prover == null ? prove(attempt.query.topics, task) : attempt.query.prover.apply(task);
           return attempt.run(proof, reader);
         } catch (TidingsException failure) {
           task.check();
@@ -185,6 +198,8 @@ final class Transport {
 
     /** Prepares the next attempt, or throws if there should be none. The proof is null if the application has none. */
     private void recover(TidingsException failure, Proof proof) {
+      // Each filter has its own reason.
+      if (!failure.refusals().isEmpty() && failure.getKind() != Kind.UNAVAILABLE) throw failure;
       if (failure.isRefusal()) {
         if (proof == null || !mayRenew || !renew(proof)) throw failure;
         mayRenew = false;
@@ -205,6 +220,7 @@ final class Transport {
         attempt.failOver();
         TidingsException end = reasonToGiveUp(failure, ++failures, deadline);
         if (end != null) throw end;
+        onFailure.accept(failure);
         backOff(task, failure, failures, deadline == FOREVER ? FOREVER : Math.max(0, deadline - now()));
       }
       if (task.isWoken()) failures = 0;
@@ -214,6 +230,8 @@ final class Transport {
   /** Opens the streams of one subscription or worker, and backs off while they break without doing any good. */
   final class Streams {
     private final Task task;
+    /** Is told each failure before its backoff. */
+    Consumer<TidingsException> onFailure = failure -> {};
     private Retries retries;
     private int failures;
 
@@ -223,6 +241,7 @@ final class Transport {
 
     <T> T open(Supplier<Query> queries, Reader<T> reader) {
       retries = new Retries(task, FOREVER);
+      retries.onFailure = onFailure;
       return retries.send(queries, reader);
     }
 
@@ -237,11 +256,13 @@ final class Transport {
       String text = "The stream from " + retries.attempt.node;
       if (stream.hasEnded()) {
         TidingsException end = new TidingsException(Kind.UNAVAILABLE, text + " has ended.");
+        onFailure.accept(end);
         return () -> pause(task, end, stream.retryMillis());
       }
       text += cause instanceof JsonParseException ? " has a malformed event. Check the proxies in front of the node."
                                                   : " has broken: " + cause + ".";
       TidingsException failure = new TidingsException(Kind.UNAVAILABLE, text, cause);
+      onFailure.accept(failure);
       return () -> backOff(task, failure, ++failures, FOREVER);
     }
   }
