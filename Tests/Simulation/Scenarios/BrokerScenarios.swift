@@ -261,7 +261,8 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("A broker that is killed in its first start keeps its directory in a later power cut", arguments: 0..<4)
+  @Test(
+    "A broker that is killed in its first start keeps its directory in a later power cut", arguments: casesToRun(0..<4))
   func killedFirstStart(operations: Int) {
     scenario { cluster in
       let broker = cluster.brokers[2]
@@ -331,7 +332,9 @@ struct BrokerScenarios {
     }
   }
 
-  @Test("Reports that have waited for a paused node are not taken for clocks that jumped back", arguments: [10, 70])
+  @Test(
+    "Reports that have waited for a paused node are not taken for clocks that jumped back",
+    arguments: casesToRun([10, 70]))
   func lateReports(seconds: Int) {
     scenario { cluster in
       for machine in cluster.machines {

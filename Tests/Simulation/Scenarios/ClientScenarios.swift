@@ -282,7 +282,7 @@ struct ClientScenarios {
 
   @Test(
     "Workers that share a subscription move to another edge, and neither lose nor repeat a message",
-    arguments: Trouble.allCases)
+    arguments: casesToRun(Trouble.allCases))
   func workersMove(trouble: Trouble) {
     let report = scenario(with: {
       $0.clients = 1

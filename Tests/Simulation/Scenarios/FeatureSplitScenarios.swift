@@ -25,7 +25,7 @@ struct FeatureSplitScenarios {
   private func jobs(_ numbers: Range<Int>) -> [String] { numbers.map { "job \($0)" }.sorted() }
   private func oneShard(_ plan: inout SimulationPlan) { plan.shards = 1 }
 
-  @Test("The members of a group get each message once", arguments: [MQTTQoS.atLeastOnce, .exactlyOnce])
+  @Test("The members of a group get each message once", arguments: casesToRun([MQTTQoS.atLeastOnce, .exactlyOnce]))
   func groupAcrossSplits(qos: MQTTQoS) {
     scenario(with: oneShard) { cluster in
       let members = try (0..<4).map {

@@ -12,7 +12,9 @@ import Testing
 /// and damages whatever it finds there.
 @Suite("Every file, damaged in every way", .optimised)
 struct FileSweep {
-  @Test("A standalone node loses nothing, or says what is wrong and leaves it as it is", arguments: [true, false])
+  @Test(
+    "A standalone node loses nothing, or says what is wrong and leaves it as it is",
+    arguments: casesToRun([true, false]))
   func standalone(hasCrashed: Bool) throws {
     try UsedCluster(isStandalone: true, hasCrashed: hasCrashed).sweep()
   }

@@ -144,7 +144,7 @@ struct GroupScenarios {
 
   @Test(
     "Busy workers without sessions lose no QoS 1 message, and only a killed edge can make a QoS 2 message arrive twice",
-    arguments: [true, false])
+    arguments: casesToRun([true, false]))
   func busyWorkers(isEdgeKilled: Bool) {
     scenario(with: {
       $0.edges = 3

@@ -85,7 +85,9 @@ struct MQTTScenarios {
     }
   }
 
-  @Test("A leader that the edges cannot reach sends no wills before it hands over", arguments: [0, 250, 500, 750])
+  @Test(
+    "A leader that the edges cannot reach sends no wills before it hands over",
+    arguments: casesToRun([0, 250, 500, 750]))
   func sessionsOfHiddenLeader(delay: Int) {
     scenario { cluster in
       try cluster.require(200, "GET", "/readyz/cluster")
@@ -101,7 +103,7 @@ struct MQTTScenarios {
     }
   }
 
-  @Test("A pause of the leader publishes no will", arguments: [true, false], [6, 100])
+  @Test("A pause of the leader publishes no will", arguments: [true, false], casesToRun([6, 100]))
   func sessionsOfPausedLeader(isStandalone: Bool, seconds: Int) {
     scenario(with: { if isStandalone { $0.makeStandalone() } }) { cluster in
       let node = cluster.edges.first ?? cluster.brokers[0]
@@ -120,7 +122,7 @@ struct MQTTScenarios {
 
   @Test(
     "A clean DISCONNECT publishes no will, also without a leader, and if the client returns to any edge at once",
-    arguments: ["kill", "pause", "kill all", "pause edge"])
+    arguments: casesToRun(["kill", "pause", "kill all", "pause edge"]))
   func cleanDisconnects(fault: String) {
     scenario { cluster in
       for round in 0..<4 {
@@ -168,7 +170,7 @@ struct MQTTScenarios {
 
   @Test(
     "A will without retain does not follow the return of its device under another name. All other wills are published",
-    arguments: [true, false])
+    arguments: casesToRun([true, false]))
   func willsOfRenamedDevices(isKilled: Bool) {
     scenario(with: { $0.shards = 4 }) { cluster in
       var connections = 0

@@ -32,7 +32,7 @@ struct OperationSweep {
     [false, true].map { Variant(cause: cause, lasts: $0) }
   }
 
-  @Test("A standalone node serves again by itself, and loses nothing", arguments: 0..<parts)
+  @Test("A standalone node serves again by itself, and loses nothing", arguments: casesToRun(0..<parts))
   func standalone(part: Int) throws { try sweep(isStandalone: true, part: part) }
 
   @Test("A broker of a cluster is repaired by itself, and loses nothing", arguments: 0..<parts)

@@ -37,7 +37,8 @@ struct PresenceScenarios {
     }
   }
 
-  @Test("A standalone node that was paused does not report its own members as left", arguments: [6, 12, 100])
+  @Test(
+    "A standalone node that was paused does not report its own members as left", arguments: casesToRun([6, 12, 100]))
   func membersOfPausedNode(seconds: Int) {
     scenario(with: { $0.makeStandalone() }) { cluster in
       let node = cluster.machines[0]

@@ -41,7 +41,8 @@ struct PusherScenarios {
     }
   }
 
-  @Test("A member is announced once, whenever the leader dies during its round", arguments: [2, 5, 10, 20, 40])
+  @Test(
+    "A member is announced once, whenever the leader dies during its round", arguments: casesToRun([2, 5, 10, 20, 40]))
   func leaderKilledDuringRound(milliseconds: Int) {
     scenario(with: oneShard) { cluster in
       let first = SimulatedPusherClient(index: 1)

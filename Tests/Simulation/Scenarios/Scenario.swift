@@ -12,6 +12,13 @@ import Testing
 /// one.
 let scenarioSeed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
 
+/// For a test with many expensive cases. `.ci/run` takes every fourth case, beginning with the first, and
+/// `Tests/search` all.
+func casesToRun<Case>(_ all: some Sequence<Case>) -> [Case] {
+  let takesAll = getenv("TIDINGS_SEEDS").map { String(cString: $0) } == "all"
+  return all.enumerated().filter { takesAll || $0.offset.isMultiple(of: 4) }.map(\.element)
+}
+
 extension Trait where Self == ConditionTrait {
   /// Every suite of scenarios has this trait, so that plain `swift test` skips it.
   static var optimised: Self { .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit") }

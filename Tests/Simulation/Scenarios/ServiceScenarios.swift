@@ -11,7 +11,7 @@ import Testing
 struct ServiceScenarios {
   @Test(
     "A fault that stays on the broker that leads shard 0 stops nobody, and the status names it",
-    arguments: LastingFault.allCases)
+    arguments: casesToRun(LastingFault.allCases))
   func lastingFault(kind: LastingFault) {
     scenario(with: { $0.shards = 4 }) { cluster in
       try cluster.requireService(during: LastingFaults(kinds: [kind]), on: [cluster.requireLeader()])
@@ -31,7 +31,7 @@ struct ServiceScenarios {
     #expect(Set(FaultKind.allCases.flatMap(\.lastingForms)) == Set(LastingFault.allCases))
   }
 
-  @Test("Any file operation that keeps failing on a leader stops nobody", arguments: DiskFault.all)
+  @Test("Any file operation that keeps failing on a leader stops nobody", arguments: casesToRun(DiskFault.all))
   func failingOperation(fault: DiskFault) {
     scenario { cluster in
       let faults = LastingFaults(kinds: [.failingOperations], diskFault: fault)
@@ -64,7 +64,7 @@ struct ServiceScenarios {
 
   @Test(
     "A standalone node that cannot write says that publishing is stopped",
-    arguments: DiskFault.all.filter(\.stopsAllWrites))
+    arguments: casesToRun(DiskFault.all.filter(\.stopsAllWrites)))
   func standaloneFailing(fault: DiskFault) {
     scenario(with: { $0.makeStandalone() }) { cluster in
       try cluster.requireService(during: LastingFaults(kinds: [.failingMajority], diskFault: fault))
@@ -217,7 +217,9 @@ struct ServiceScenarios {
     }
   }
 
-  @Test("Elections end on slow disks, whatever the number of shards", arguments: [(16, 150), (64, 40), (2, 900)])
+  @Test(
+    "Elections end on slow disks, whatever the number of shards",
+    arguments: casesToRun([(16, 150), (64, 40), (2, 900)]))
   func slowElections(shards: Int, syncMilliseconds: Int) {
     scenario(with: {
       $0.shards = shards

@@ -109,7 +109,9 @@ struct SplitScenarios {
     }
   }
 
-  @Test("A split survives that all brokers stop at any operation of their disks", arguments: [false, true], 0..<8)
+  @Test(
+    "A split survives that all brokers stop at any operation of their disks", arguments: [false, true],
+    casesToRun(0..<8))
   func interruptedBirths(isStandalone: Bool, first: Int) {
     scenario(with: { plan in
       plan.shards = 1

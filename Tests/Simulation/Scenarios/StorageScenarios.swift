@@ -75,7 +75,7 @@ struct StorageScenarios {
     }
   }
 
-  @Test("Reads that fail now and then on all brokers are no damage", arguments: [15, 40, 70])
+  @Test("Reads that fail now and then on all brokers are no damage", arguments: casesToRun([15, 40, 70]))
   func unreliableReads(percent: Int) {
     scenario(with: checkedShard) { cluster in
       try cluster.fillSegments()
@@ -150,7 +150,7 @@ struct StorageScenarios {
 
   @Test(
     "After a second of failing syncs everywhere, publishing is back within ten seconds, and a power cut loses nothing",
-    arguments: [true, false], [DiskFault.Cause.inputOutput, .noSpace])
+    arguments: casesToRun([true, false]), [DiskFault.Cause.inputOutput, .noSpace])
   func failingSyncs(isStandalone: Bool, cause: DiskFault.Cause) {
     scenario(with: {
       if isStandalone { $0.makeStandalone() }
@@ -237,7 +237,7 @@ struct StorageScenarios {
     }
   }
 
-  @Test("Damage that nobody reads is found and repaired", arguments: [".log", ".snapshot"], [true, false])
+  @Test("Damage that nobody reads is found and repaired", arguments: [".log", ".snapshot"], casesToRun([true, false]))
   func unreadDamage(suffix: String, isDeleted: Bool) {
     scenario(with: checkedShard) { cluster in
       try cluster.fillSegments()

@@ -75,26 +75,23 @@ def slow_unit_tests():
     return re.findall(r"(?m)^About.*", (ROOT / "Tests/slow-unit-tests").read_text())
 
 
-def suites_with_seeds():
-    """Returns the Swift suites of which .ci/run tries only a tenth of the seeds, by their test target."""
-    suites = {}
-    targets = re.findall(r'tests\(\s*"(Unit/[\w/]+)"', (ROOT / "Package.swift").read_text())
-    for target in targets:
+def sampled_suites():
+    """Returns the Swift suites of which .ci/run takes only some seeds or cases. Each name is `Target.Suite/`."""
+    suites = []
+    for target in re.findall(r'tests\(\s*"((?:Unit|Simulation)/[\w/]+)"', (ROOT / "Package.swift").read_text()):
         for path in sorted((ROOT / "Tests" / target).rglob("*.swift")):
-            if "seedsToRun" in (text := path.read_text()):
-                suites.setdefault(f"About{target.split('/')[-1]}", []).extend(re.findall(r"struct (\w+Tests)\b", text))
-    return suites
+            if re.search(r"(?<!func )\b(seeds|cases)ToRun\(", text := path.read_text()):
+                names = re.findall(r"(?:struct|extension) (\w+(?:Tests|Scenarios|Sweep))\b", text)
+                suites += [f"About{target.split('/')[-1]}.{name}/" for name in names]
+    return sorted(set(suites))
 
 
 def unit_items():
-    def item(name, pattern):
-        options = f"--testing-library swift-testing --filter {shlex.quote(pattern)}"
-        return Item(f"unit/{name}", f"TIDINGS_SEEDS=all {{programs}}/{UNIT_TESTS} {options}", program=UNIT_TESTS)
-
-    for name in slow_unit_tests():
-        yield item(name.rstrip("/("), f"^{re.escape(name)}")
-    for target, suites in suites_with_seeds().items():
-        yield item(target, rf"^{target}\.({'|'.join(suites)})/")
+    suites = sampled_suites()
+    for name in suites + [name for name in slow_unit_tests() if not name.startswith(tuple(suites))]:
+        options = f"--testing-library swift-testing --filter {shlex.quote('^' + re.escape(name))}"
+        command = f"TIDINGS_SEEDS=all {{programs}}/{UNIT_TESTS} {options}"
+        yield Item(f"unit/{name.rstrip('/(')}", command, program=UNIT_TESTS)
 
 
 def list_unit_tests(programs):
