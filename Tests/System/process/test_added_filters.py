@@ -273,6 +273,21 @@ def test_a_history_ends_where_the_added_room_begins(node):
     assert history(node, "paged", cursor) == [str(n) for n in range(20)]
 
 
+def test_a_history_up_to_a_cursor_does_not_read_the_newer_messages():
+    with Node() as node:
+        node.publish("room", "old")
+        cursor = node.publish("hall", "seen")["cursor"]
+        node.publish("hall", "next")
+        for _ in range(40):
+            node.publish("room", "x" * 500_000)
+        # After a restart, no message is in memory.
+        node.terminate()
+        node.start()
+        before = node.metric("tidings_journal_read_bytes_total")
+        assert history(node, "room", cursor) == ["old"]
+        assert node.metric("tidings_journal_read_bytes_total") - before < 4_000_000
+
+
 def test_a_websocket_is_told_to_subscribe_again_instead(node):
     with contextlib.closing(WebSocket(node.port)) as socket:
         socket.send({"op": "subscribe", "id": 1, "topics": ["a", "b"], "added": ["b"]})

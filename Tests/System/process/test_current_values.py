@@ -8,6 +8,7 @@ import urllib.parse
 
 import pytest
 
+from harness.cluster import Cluster
 from harness.node import Node, until
 from harness.splitting import split
 from harness.sse import LINES, HTTPStream, SSEStream
@@ -164,6 +165,21 @@ def test_a_deletion_is_remembered_through_a_split_and_a_restart():
         for topic, cursor in cursors.items():
             with follow(node, "poll", topic, cursor=cursor) as notices:
                 assert "stale" in dict(until_live(notices))
+
+
+def test_a_subscriber_hears_of_a_deletion_that_its_edge_has_missed():
+    with Cluster(brokers=1, edges=2) as cluster:
+        [broker], (edge, other) = cluster.brokers, cluster.edges
+        put(edge, "lots/1", "seen")
+        with follow(edge, "sse", "lots/+") as notices:
+            until_live(notices)
+            edge.pause()
+            broker.kill()
+            broker.start()
+            until(lambda: other.get("/v1/topics/lots/1")[0] == 200, 30)
+            delete(other, "lots/1", None)
+            edge.resume()
+            assert next(notices) == ("stale", {"topics": ["lots/+"]})
 
 
 def test_a_read_returns_the_version_that_a_conditional_write_needs(node):
