@@ -219,6 +219,32 @@ class RoomTests(clients_cluster.AdaptersTestCase):
         self.each(check)
 
     @needs("rooms")
+    def test_many_bad_grants(self):
+        """Each room gets its true result, although a node checks no more grants of a request after 16 bad ones"""
+
+        def check(library):
+            def answer(request):
+                owners = {room: library.user if room == good else "somebody" for room in json.loads(request[1:])}
+                return 200, {}, json.dumps({r: create_grant(SECRET.encode(), owners[r], r, 600) for r in owners})
+
+            *bad, good = (f"{library.user}/{number}" for number in range(21))
+            client = library.connect(
+                library.url,
+                token_url=self.enterContext(website(lambda _: (200, {}, token(user=library.user)))).url,
+                grant_url=self.enterContext(website(answer)).url,
+            )
+            subscription = client.subscribe(since=None)
+            *refused, accepted = [subscription.add(room) for room in (*bad, good)]
+            accepted.result(PATIENCE)
+            for add in refused:
+                self.fails("ForbiddenError", ".", lambda: add.result(PATIENCE))
+            self.publish([good], "hello")
+            self.assertEqual(subscription.texts(1), ["hello"])
+            self.assertEqual(client.subscribe(*bad, good, since="earliest", continues=True).texts(1), ["hello"])
+
+        self.each(check)
+
+    @needs("rooms")
     def test_set_aside(self):
         """A room that needs a new grant while the backend fails is set aside, and later continues where it stopped"""
 

@@ -12,10 +12,8 @@ import weakref
 from collections.abc import Callable
 from typing import Any, Literal
 
-import httpx
-
 from ._callbacks import tell
-from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError, TidingsError
+from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError, TidingsError, UnavailableError
 from ._filters import matches
 from ._messages import (
     CLOSED,
@@ -29,7 +27,7 @@ from ._messages import (
     split_notes,
     with_cursors,
 )
-from ._transport import MissingGrantsError, Transport
+from ._transport import Credentials, MissingGrantsError, Transport
 
 WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
 MAX_FILTERS = 1_024  # in one request; this is the limit of a node
@@ -95,21 +93,25 @@ class Poller:
     ) -> Page:
         """With `skipRefused`, a refusal names all filters that are refused, also if there are very many."""
 
-        def decode(response: httpx.Response) -> Page:
-            page = decode_page(response)
-            if page.refusals:  # The cursor must not pass their messages before they have had a second chance.
-                raise _all_of(page.refusals)
+        async def attempt(url: str, credentials: Credentials) -> Page:
+            try:
+                page = await self.transport.attempt(url, credentials, "POST", "/v1/events", decode_page, body=body)
+                if page.refusals:  # The cursor must not pass their messages before they have had a second chance.
+                    raise all_of(page.refusals)
+            except UnavailableError as error:
+                if error._refusals:  # The node could not check the grants of these filters.
+                    raise MissingGrantsError(list(error._refusals)) from error
+                raise
             return page
 
         # Without a limit, the last messages come in one page, however large.
         limit = {"limit": EVENTS_PER_POLL} if parameters.get("last") is None else {}
-        return await self.transport.request(
-            "POST",
-            "/v1/events",
-            decode,
-            body={"topics": filters, "notify": ["live"], **limit, **parameters},
-            topics=filters,
+        body = {"topics": filters, "notify": ["live"], **limit, **parameters}
+        return await self.transport.retry(
+            attempt,
+            filters,
             forever=has_started,
+            takes_turns=True,
             waits_for_grants=not (has_started and parameters.get("skipRefused")),
             on_failure=lambda: connection.set("connecting"),
         )
@@ -131,7 +133,7 @@ class Poller:
         poll.add(inbox, offsets)
 
 
-def _all_of(refusals: dict[str, TidingsError]) -> TidingsError:
+def all_of(refusals: dict[str, TidingsError]) -> TidingsError:
     """Returns the first refusal that is not temporary, if there is one, with all others attached."""
     first = copy.copy(min(refusals.values(), key=lambda refusal: refusal.status or 0))
     first._refusals = refusals

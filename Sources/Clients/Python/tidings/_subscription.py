@@ -20,7 +20,7 @@ from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError, R
 from ._filters import matches
 from ._joining import Joiner
 from ._messages import CLOSED, Gap, Message, Page, Snapshot, split_notes, with_cursors
-from ._polling import MAX_FILTERS, Connection, ConnectionState, Inbox, OnConnectionState, Poller
+from ._polling import MAX_FILTERS, Connection, ConnectionState, Inbox, OnConnectionState, Poller, all_of
 from ._transport import MissingGrantsError, log
 
 RECENT = (
@@ -183,6 +183,9 @@ class AsyncSubscription:
                 break
             except ForbiddenError as error:
                 self._lose_refused(error, keeps_one=not new)
+            except MissingGrantsError as error:
+                if refusal := await self._try_each(error.topics):
+                    self._lose_refused(refusal, keeps_one=not new)
         failures = await asyncio.gather(*(self._add(filter, {}) for filter in new), return_exceptions=True)
         for filter, failure in zip(new, failures):
             if isinstance(failure, ForbiddenError) and self._on_refused and self.filters:
@@ -191,6 +194,17 @@ class AsyncSubscription:
                 raise failure
         if not self.filters and not consumer:
             inbox.connection.set("live")
+
+    async def _try_each(self, filters: list[str]) -> TidingsError | None:
+        """Gets a definite answer for each of these filters. Returns an error that lists those which are refused."""
+        results = await asyncio.gather(*(self._joiner.join(filter, {}) for filter in filters), return_exceptions=True)
+        refusals: dict[str, TidingsError] = {}
+        for filter, result in zip(filters, results):
+            if isinstance(result, ForbiddenError):
+                refusals[filter] = result
+            elif isinstance(result, BaseException):
+                raise result
+        return all_of(refusals) if refusals else None
 
     # The items. These run on the application's thread, where `on_refused` can use a plain client without a deadlock.
 

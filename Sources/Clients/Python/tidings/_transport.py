@@ -57,7 +57,7 @@ class Credentials:
 
 
 class MissingGrantsError(Exception):
-    """The function for grants has failed or is slow for these topics, and the other topics of the request must not wait."""
+    """These topics have no grants that a node has accepted, and the other topics of the request must not wait for them."""
 
     def __init__(self, topics: list[str]) -> None:
         self.topics = topics
