@@ -17,11 +17,11 @@ def search(folder, items, interrupt_after):
 import pathlib, sys
 from machine import Needs
 from search_items import SIMULATOR, Item
-from searching import Search
+import searching
 folder = pathlib.Path(sys.argv[1])
 # At idle priority, the tests beside this one could starve the search.
-import os; os.sched_setscheduler = lambda *_: None
-sys.exit(Search([{items}], folder, folder / "state", waits_for_processor=False).run(300))
+searching.become_idle = lambda: None
+sys.exit(searching.Search([{items}], folder, folder / "state", waits_for_processor=False).run(300))
 """
     (folder / "tidings").touch()
     command = [sys.executable, "-B", "-c", script, folder]

@@ -6,6 +6,7 @@ import fcntl
 import hashlib
 import json
 import os
+import pathlib
 import random
 import re
 import resource
@@ -25,6 +26,7 @@ PROGRAMS = ("tidings", "tidings-lab", UNIT_TESTS)
 # An item hangs after this many seconds. A seed may wait for a processor as long as it must, so its limit is CPU time.
 HANG_SECONDS = 3600
 CLEANUP_SECONDS = 10
+PROBE_SECONDS = 0.5
 # The harness gives each worker of pytest its own ports. Tests/run uses the first four.
 WORKER = "gw9"
 
@@ -84,12 +86,26 @@ def forget(folder, numbers):
         progress.save(folder)
 
 
+def become_idle():
+    """Makes a new session use only the time that other work leaves, and limits its CPU time."""
+    resource.setrlimit(resource.RLIMIT_CPU, (HANG_SECONDS, HANG_SECONDS))
+    # Many kernels first divide the time among sessions. Others lack this file, and all refuse more than ten writes a second.
+    with contextlib.suppress(OSError), open("/proc/self/autogroup", "w") as session:
+        session.write("19")
+    os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
+
+
+def start_idle(command, **options):
+    return subprocess.Popen(["bash", "-c", command], start_new_session=True, preexec_fn=become_idle, **options)
+
+
 def has_free_processor():
-    """Whether this process, at its idle priority, gets most of a processor. Real nodes that get less miss their timeouts."""
-    began, used = time.monotonic(), time.thread_time()
-    while time.monotonic() - began < 0.3:
-        pass
-    return time.thread_time() - used > 0.6 * (time.monotonic() - began)
+    """Whether a new job would get most of a processor. Real nodes that get less miss their timeouts."""
+    with start_idle("while :; do :; done") as probe:
+        time.sleep(PROBE_SECONDS)
+        ticks = sum(map(int, pathlib.Path(f"/proc/{probe.pid}/stat").read_text().split()[13:15]))
+        probe.kill()
+    return ticks / os.sysconf("SC_CLK_TCK") > 0.6 * PROBE_SECONDS
 
 
 def place(name):
@@ -109,15 +125,9 @@ class Job:
         variables = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
         variables |= {"TEST_SEARCH": self.mark, "TEST_LEFT_OUT": str(self.left_out), "PYTEST_XDIST_WORKER": WORKER}
         with open(self.log, "w") as log:
-            self.process = subprocess.Popen(
-                ["bash", "-c", item.command_line(folder / "programs", self.seed)],
-                cwd=ROOT,
-                env=variables,
-                stdin=subprocess.DEVNULL,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-                preexec_fn=lambda: resource.setrlimit(resource.RLIMIT_CPU, (HANG_SECONDS, HANG_SECONDS)),
+            command = item.command_line(folder / "programs", self.seed)
+            self.process = start_idle(
+                command, cwd=ROOT, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
     @property
@@ -166,7 +176,6 @@ class Search:
             self.copy_programs()
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
                 signal.signal(number, lambda *_: setattr(self, "is_interrupted", True))
-            os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
             end = time.monotonic() + seconds
             self.leave_out_what_cannot_run()
             try:
