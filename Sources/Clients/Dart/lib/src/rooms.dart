@@ -8,6 +8,10 @@ import 'transport.dart';
 
 const _maxFilters = 1024;
 
+/// If a request has more bad grants than this, the node does not say which they
+/// are. It answers 503 for all filters that it does not serve.
+const _maxBadGrants = 15;
+
 /// Why everything in a subscription stops when the subscription ends.
 const subscriptionEnded = TidingsException(
   TidingsErrorKind.closed,
@@ -66,6 +70,9 @@ final class Room {
   bool get delaysReconnect => !_isUsable && !isBeingAdded && _failures == 0;
 
   bool get _isUsable => _hasAnswer && !(_grant?.isExpired ?? false);
+
+  /// A node could not check the room's grant, and then not its new one either.
+  bool get _mayHaveBadGrant => _failures > 1 && _failure?.statusCode == 503;
 
   void _keep() => _phase = _Phase.kept;
 
@@ -430,8 +437,8 @@ final class Rooms {
     // Without a cursor, a room cannot be set aside. So the request begins again.
     if (_cursor != null) plan.kept.removeWhere(refused.containsKey);
     plan.added.removeWhere(refused.containsKey);
-    for (final MapEntry(key: room, value: error) in refused.entries) {
-      if (error.isAboutCredentials) room._grant?.discard();
+    for (final room in refused.keys) {
+      room._grant?.discard();
       room._hasAnswer = false;
       if (_cursor case final cursor? when room._phase == _Phase.kept) {
         room._setAside(cursor);
@@ -478,10 +485,13 @@ final class Rooms {
     await _transport.pause(_scope, delay, room._failure!);
     _isPausing = false;
     if (_scope.isCancelled) return;
-    for (final room in [...pausing]) {
+    final suspects = [...pausing.where((room) => room._mayHaveBadGrant)]
+      ..sort((a, b) => a._failures - b._failures);
+    for (final room in {...pausing}..removeAll(suspects.skip(_maxBadGrants))) {
       room._asking = _Asking.no;
     }
     fetchGrants();
+    await _pause();
   }
 
   /// The failure after which the reader pauses, or null while it does not.

@@ -53,6 +53,8 @@ final class Room {
   var hasAnswer: Bool { if case .unknown = access { false } else { true } }
   var isUsable: Bool { hasAnswer && grant?.isExpired != true }
   var needsGrant: Bool { asking == .no && (!hasAnswer || grant?.isFresh == false) }
+  /// A node could not check the room's grant, and then not its new one either.
+  var mayHaveBadGrant: Bool { failures > 1 && failure?.status == 503 }
   /// Whether a reconnect should wait a moment for the room's grant.
   var delaysReconnect: Bool { !isUsable && !isBeingAdded && failures == 0 }
 

@@ -22,6 +22,9 @@ actor StreamReader {
 
   /// How long a reconnect waits for a grant, before it goes on without the room.
   static let maxGrantWait = Duration.seconds(1)
+  /// If a request has more bad grants than this, the node does not say which they are. It answers 503 for all filters
+  /// that it does not serve.
+  static let maxBadGrants = 15
 
   let connection = ConnectionReports()
   let transport: Transport
@@ -306,7 +309,7 @@ actor StreamReader {
     }
     let refused = exchange.plan.rooms.compactMap { room in byFilter[room.filter].map { (room, $0) } }
     guard !refused.isEmpty else { return false }
-    for (room, error) in refused where error.isAboutCredentials { room.grant?.discard() }
+    for (room, _) in refused { room.grant?.discard() }
     rooms.refuse(refused.map(\.0), in: exchange.plan)
     retryOrLose(refused, token: exchange.token)
     return true
@@ -340,8 +343,11 @@ actor StreamReader {
     spawn { reader in
       try await reader.transport.backOff(after: failure, failures: failures)
       reader.isPausingForGrants = false
-      for room in reader.rooms.all where room.asking == .pausing { room.asking = .no }
+      let pausing = reader.rooms.all.filter { $0.asking == .pausing }
+      let suspects = pausing.filter(\.mayHaveBadGrant).sorted { $0.failures < $1.failures }
+      for room in pausing.filter({ !$0.mayHaveBadGrant }) + suspects.prefix(Self.maxBadGrants) { room.asking = .no }
       reader.fetchGrants()
+      reader.pauseForGrants()
     }
   }
 

@@ -35,7 +35,14 @@ final checks = <String, Future<void> Function()>{
     final clients = [client, unreachable, signingIn, granting];
     final calls = [
       for (final each in clients.skip(1)) ...[
-        fails(each.publish(topic, ''), TidingsErrorKind.notSent),
+        // Its kind depends on whether an attempt is under way at the close.
+        each
+            .publish(topic, '')
+            .then(
+              (_) => false,
+              onError: (Object error) => '$error'.contains('closed'),
+            )
+            .then((isClosed) => expect(isClosed, true)),
         fails(each.history(topic), TidingsErrorKind.closed),
         fails(each.state(topic).ready, TidingsErrorKind.closed),
         fails(each.subscribe([]).add(topic), TidingsErrorKind.closed),
