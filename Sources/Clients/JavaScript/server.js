@@ -9,9 +9,11 @@
 
 import {
   Client,
+  ConflictError,
   InvalidRequestError,
   LimitError,
   PositionGoneError,
+  QueueFullError,
   RefusedError,
   TopicClosedError,
   UnavailableError,
@@ -29,6 +31,7 @@ const STAND_IN_TOKEN_AGE = 60_000; // ms after which the stand-in gets a new tok
 const PROGRESS_INTERVAL = 200; // ms between two reports of progress, at least
 const WAIT = 10_000; // ms for which the work waits for a node that stores nothing
 const LONGEST_RETRY = 480_000; // ms. A node forgets a key after ten minutes, and could then store a piece twice
+const FULL_QUEUE_PAUSE = 250; // ms after which a writer tries again if the client has no room for its message
 const LONGEST_TIMER = 2 ** 31 - 1; // ms; `setTimeout` fires immediately for more
 const MOST_PIECES = 1_000; // that wait to be stored; beyond that, a relay slows its source down
 const LARGEST_BUFFER = 64 << 20; // characters that wait to be stored; beyond that, the run fails for its readers
@@ -470,7 +473,7 @@ class RunWriter {
         const { problem } = error;
         if (error instanceof TopicClosedError)
           throw taken(problem, "has already ended. Use a new topic for another attempt.");
-        if (problem?.status !== 412 && problem?.code !== "precondition-failed") throw error;
+        if (!(error instanceof ConflictError)) throw error;
         const [newest] =
           ifMatch === "0" ? await this.#persist(() => this.client.history(this.topic, { limit: 1 })) : [];
         if (newest?.type !== "queued")
@@ -536,7 +539,9 @@ class RunWriter {
       try {
         return await request();
       } catch (error) {
-        if (!(error instanceof UnavailableError) || error instanceof LimitError || Date.now() > deadline) throw error;
+        if (error instanceof LimitError || Date.now() > deadline) throw error;
+        if (error instanceof QueueFullError) await new Promise((resolve) => setTimeout(resolve, FULL_QUEUE_PAUSE));
+        else if (!(error instanceof UnavailableError)) throw error;
       }
     }
   }

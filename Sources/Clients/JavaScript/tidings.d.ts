@@ -59,7 +59,10 @@ export class Client {
   history<Data = unknown>(topic: string, options?: HistoryOptions): Promise<TidingsEvent<Data>[]>;
   /** Reads a run from its beginning, and yields all that has arrived after each message. The last value has the ending. */
   readRun(topic: string, options?: RunOptions): AsyncGenerator<Run, void, undefined>;
-  /** Publishes text, bytes or JSON, and resolves when the message is on disk. Retries store no duplicates. */
+  /**
+   * Publishes text, bytes or JSON, and resolves when the message is on disk. The messages of a topic are stored in the
+   * order of the calls, whether or not you wait for each. Retries store no duplicates.
+   */
   publish(topic: string, data?: unknown, options?: PublishOptions): Promise<Published>;
   /** Asks the producer of a topic to stop. */
   stop(topic: string, options?: Abortable): Promise<Published>;
@@ -76,7 +79,7 @@ export class Client {
    * its connection if that is dead. In a browser, it notices these events by itself.
    */
   checkConnection(): void;
-  /** Ends all subscriptions and leaves all rooms. */
+  /** Ends all subscriptions, leaves all rooms, and fails the publishes that have no result yet. */
   close(): void;
 }
 
@@ -220,7 +223,7 @@ export interface PublishOptions extends Abortable, MessageProperties {
   ifMatch?: string;
   /** Makes the message the last one of its topic. */
   close?: boolean;
-  /** With `false`, the message only reaches those who are subscribed now. */
+  /** With `false`, the message only reaches those who are subscribed now. It is sent within a second, or dropped. */
   stored?: boolean;
 }
 
@@ -228,8 +231,11 @@ export interface Published {
   /** An unstored message has none. */
   position?: string;
   stored?: false;
-  time: string;
+  /** A dropped message has none. */
+  time?: string;
   duplicate?: boolean;
+  /** An unstored message was not sent, or the node has not confirmed it. */
+  dropped?: true;
 }
 
 export interface PresenceOptions extends Abortable {
@@ -290,6 +296,14 @@ export class LimitError extends UnavailableError {
 export class TimeoutError extends TidingsError {
   name: "TimeoutError";
 }
+/** A publish was never sent: the client is closed, or an earlier message of its topic has the outcome `unknown`. */
+export class NotSentError extends TidingsError {
+  name: "NotSentError";
+}
+/** 32 MiB of messages wait to be published. */
+export class QueueFullError extends TidingsError {
+  name: "QueueFullError";
+}
 /** The base of the errors that a retry would cause again. */
 export class RefusedError extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
@@ -302,6 +316,10 @@ export class AddressError extends RefusedError {
 /** The token is missing or not valid. */
 export class AuthenticationError extends RefusedError {
   name: "AuthenticationError";
+}
+/** The topic has changed since the version in `ifMatch`. */
+export class ConflictError extends RefusedError {
+  name: "ConflictError";
 }
 /** Neither the token nor a rule allows the request. */
 export class ForbiddenError extends RefusedError {

@@ -67,6 +67,14 @@ export class TimeoutError extends TidingsError {
   name = "TimeoutError";
 }
 
+export class NotSentError extends TidingsError {
+  name = "NotSentError";
+}
+
+export class QueueFullError extends TidingsError {
+  name = "QueueFullError";
+}
+
 export class RefusedError extends TidingsError {
   name = "RefusedError";
 
@@ -82,6 +90,10 @@ export class AddressError extends RefusedError {
 
 export class AuthenticationError extends RefusedError {
   name = "AuthenticationError";
+}
+
+export class ConflictError extends RefusedError {
+  name = "ConflictError";
 }
 
 export class ForbiddenError extends RefusedError {
@@ -105,6 +117,7 @@ const statusOfCode = {
   forbidden: 403,
   "grant-refused": 403,
   "topic-closed": 409,
+  "precondition-failed": 412,
   overloaded: 429,
   "too-many-connections": 429,
   unavailable: 503,
@@ -113,7 +126,13 @@ const statusOfCode = {
   "user-full": 507,
 };
 
-const errorOfStatus = { 401: AuthenticationError, 403: ForbiddenError, 409: TopicClosedError, 410: PositionGoneError };
+const errorOfStatus = {
+  401: AuthenticationError,
+  403: ForbiddenError,
+  409: TopicClosedError,
+  410: PositionGoneError,
+  412: ConflictError,
+};
 
 function errorOf(problem) {
   const status = problem.status ?? statusOfCode[problem.code] ?? 400;
@@ -128,9 +147,9 @@ function delayOf(seconds) {
   return seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) };
 }
 
-function limitBeyond(deadline, { problem, outcome, message }) {
+function limitBeyond(timeLeft, { problem, outcome, message }) {
   const retryAfter = problem?.retryAfter;
-  if (!(Date.now() + retryAfter * 1000 > deadline)) return null;
+  if (!(retryAfter * 1000 > timeLeft)) return null;
   return Object.assign(new LimitError(message), { problem, outcome, retryAfter });
 }
 
@@ -383,6 +402,17 @@ function backoff(attempt) {
   return Math.random() * Math.min(longestBackoff, firstBackoff * 2 ** attempt);
 }
 
+function clocks() {
+  const wall = Date.now();
+  return { wall, awake: globalThis.performance?.now() ?? wall };
+}
+
+function backgroundTimer(delay, action) {
+  const timer = /** @type {any} */ (setTimeout(action, Math.min(delay, longestTimer)));
+  timer.unref?.();
+  return timer;
+}
+
 const abortReasons = new WeakMap();
 
 class Scope {
@@ -609,10 +639,10 @@ class HTTP {
     return this.call("GET", "v1/presence", { limit: 1000, topic }, "count", signal);
   }
 
-  async publish(message, signal) {
-    const request = { method: "POST", path: "v1/publish", body: JSON.stringify([message]), signal };
-    const response = await this.send(request, { topics: [message.topic], action: "publish" });
-    return this.#read(response, "results").results[0];
+  async publish(events, token, grants, signal) {
+    const request = { method: "POST", path: "v1/publish", body: `[${events.join(",")}]`, signal };
+    const { results } = this.#read(await this.#sendOnce(request, token, grants, false), "results");
+    return decoded(() => checkedResults(results, events.length));
   }
 
   async call(method, path, parameters, field, signal) {
@@ -634,7 +664,7 @@ class HTTP {
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
-        const limit = limitBeyond(deadline, error);
+        const limit = limitBeyond(deadline - Date.now(), error);
         if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
         await pause(error.delay ?? backoff(attempt), signal);
       }
@@ -659,10 +689,10 @@ class HTTP {
     return new UnavailableError(`Cannot reach a node at ${this.origin}: ${reason}. ${advice}`, { cause });
   }
 
-  async send(request, { topics = [], action = "subscribe", keepsGrants = false, mayBeMissing = false } = {}) {
+  async send(request, { topics = [], keepsGrants = false, mayBeMissing = false } = {}) {
     const { signal } = request;
-    const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics, action), mayBeMissing);
-    await this.#loadGrants(topics, action, signal);
+    const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics), mayBeMissing);
+    await abortable(this.#grants.require(topics), signal);
     const token = await abortable(this.#token.get(), signal);
     try {
       return await attempt(token);
@@ -670,7 +700,7 @@ class HTTP {
       if (!isAboutAccess(error)) throw error;
       const renewed = await abortable(this.#token.replace(token), signal);
       const refused = error.problem.topics ?? topics;
-      const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused, action), signal));
+      const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused), signal));
       if (renewed === token && !hasNewGrants) throw error;
       return attempt(renewed);
     }
@@ -695,17 +725,7 @@ class HTTP {
     return this.send({ ...request, accept, signal }, { topics, keepsGrants });
   }
 
-  async #loadGrants(topics, action, signal) {
-    const missing = this.#grants.missing(topics, action);
-    if (missing.length === 0) return;
-    try {
-      await abortable(this.#grants.load(missing, action), signal);
-    } catch (error) {
-      if (!missing.every((topic) => this.#grants.tokens([topic], action).length > 0)) throw error;
-    }
-  }
-
-  async #sendOnce({ path, json, accept, signal, ...init }, token, grants, mayBeMissing) {
+  async #sendOnce({ path, json = null, accept = null, signal, ...init }, token, grants, mayBeMissing) {
     if (/[^ -~]/.test(token)) {
       const detail = "The token contains a line break or another character that is not allowed in an HTTP header.";
       throw new AuthenticationError({ detail });
@@ -784,6 +804,11 @@ function exchange(url, { signal, ...init }) {
     return { ok, status, statusText, headers, json: jsonOrNull(await response.text()) };
   };
   return abortable(read(), signal).finally(detach);
+}
+
+function checkedResults(results, count) {
+  if (results.length === count && results.every((result) => result.error || result.time)) return results;
+  throw new TypeError(`the response to ${count} messages lacks a result`);
 }
 
 function jsonOrNull(text) {
@@ -1111,7 +1136,11 @@ class Socket {
   }
 
   send(message) {
-    if (this.#socket.readyState === openState) this.#socket.send(JSON.stringify(message));
+    this.sendText(JSON.stringify(message));
+  }
+
+  sendText(text) {
+    if (this.#socket.readyState === openState) this.#socket.send(text);
   }
 
   probe() {
@@ -1327,6 +1356,7 @@ function tryAlone({ http }, suspects, tried, signal) {
 const credentialsTimeout = 10_000; // for a call of `token` or `grants`
 const tokenRenewalMargin = 30_000; // before its expiry
 const maximumTopicsPerCall = 500; // web frameworks accept bodies of about 100 kB
+const callsAfterFailure = 8; // over which the topics of failed calls are spread
 const longestGrantSeconds = 86_400; // that a node accepts
 const maximumUnusedGrants = 1_000; // for topics that the client has only read or published to
 
@@ -1363,6 +1393,10 @@ class Token {
     return this.current === refused ? this.renew() : this.current;
   }
 
+  discard(refused) {
+    if (this.current === refused) this.#renewAt = 0;
+  }
+
   allows(action, topic) {
     const lists = [this.#allowed[action], action === "publish" && this.#allowed.manage].filter(Array.isArray);
     return lists.flat().some((filter) => matches(String(filter), topic));
@@ -1391,9 +1425,9 @@ class Grants {
   #source;
   #token;
   #listener;
-  #known = new Map(); // by topic, `{token, staleAt, dueAt}`; the token is empty if there is no grant
+  #known = new Map(); // by topic, `{token, staleAt, dueAt, hasFailed}`; the token is empty if there is no grant
   #loading = new Map(); // promises by topic
-  #nextCall = null; // the call of `source` that still collects topics, as `{topics, done}`
+  #gathering = null; // the topics that are requested in this tick, and a promise of their calls by topic
   #retryPause = null; // after which all that wait for grants ask again, together
   #capacity = maximumUnusedGrants;
 
@@ -1441,6 +1475,15 @@ class Grants {
     if (failure) throw copyOf(failure, { outcome: "refused", withoutGrant });
   }
 
+  async require(topics, action) {
+    const missing = this.missing(topics, action);
+    try {
+      await this.load(missing, action);
+    } catch (error) {
+      if (!missing.every((topic) => this.tokens([topic], action).length > 0)) throw error;
+    }
+  }
+
   async obtain(filters, signal) {
     for (let attempt = 0; !signal.aborted; attempt += 1) {
       try {
@@ -1461,6 +1504,10 @@ class Grants {
     return this.tokens(filters, action).join() !== before;
   }
 
+  discard(topics) {
+    for (const topic of topics) Object.assign(this.#known.get(topic) ?? {}, { staleAt: 0, dueAt: 0 });
+  }
+
   forget(topics) {
     for (const topic of topics) this.#known.delete(topic);
   }
@@ -1470,19 +1517,34 @@ class Grants {
   }
 
   #enqueue(topic) {
-    if (!this.#nextCall || this.#nextCall.topics.length >= maximumTopicsPerCall) {
-      const call = { topics: [], done: null };
-      call.done = Promise.resolve(this.#nextCall?.done)
-        .finally(() => {
-          if (this.#nextCall === call) this.#nextCall = null;
-        })
-        .then(() => this.#ask(call.topics))
-        .finally(() => call.topics.forEach((each) => this.#loading.delete(each)));
-      this.#nextCall = call;
+    if (!this.#gathering) {
+      const topics = [];
+      const calls = Promise.resolve().then(() => {
+        this.#gathering = null;
+        return this.#startCalls(topics);
+      });
+      this.#gathering = { topics, calls };
     }
-    this.#nextCall.topics.push(topic);
-    this.#loading.set(topic, this.#nextCall.done);
-    return this.#nextCall.done;
+    this.#gathering.topics.push(topic);
+    const loaded = this.#gathering.calls.then((calls) => calls.get(topic)).finally(() => this.#loading.delete(topic));
+    this.#loading.set(topic, loaded);
+    return loaded;
+  }
+
+  #startCalls(topics) {
+    const hasFailed = (topic) => this.#known.get(topic)?.hasFailed;
+    const groups = Array.from({ length: callsAfterFailure }, () => []);
+    shuffled(topics.filter(hasFailed)).forEach((topic, index) => groups[index % callsAfterFailure].push(topic));
+    const calls = new Map();
+    for (const group of [topics.filter((topic) => !hasFailed(topic)), ...groups]) {
+      let call = null;
+      for (let start = 0; start < group.length; start += maximumTopicsPerCall) {
+        const part = group.slice(start, start + maximumTopicsPerCall);
+        call = call ? call.then(() => this.#ask(part)) : this.#ask(part);
+        for (const topic of part) calls.set(topic, call);
+      }
+    }
+    return calls;
   }
 
   async #ask(topics) {
@@ -1490,9 +1552,11 @@ class Grants {
     try {
       const call = async () => grantsIn((await source([...topics])) ?? {}, topics);
       const tokens = await callApplication("grants", call, credentialsTimeout);
-      if (this.#known.size >= this.#capacity) this.#forgetUnused();
+      this.#forgetUnused();
       topics.forEach((topic, index) => this.#keep(topic, tokens[index]));
     } catch (error) {
+      this.#forgetUnused();
+      for (const topic of topics) this.#known.set(topic, { ...this.#known.get(topic), hasFailed: true });
       this.#listener.onFailure(copyOf(error, { topics }));
       throw error;
     }
@@ -1506,11 +1570,17 @@ class Grants {
   }
 
   #forgetUnused() {
+    if (this.#known.size < this.#capacity) return;
     const used = new Set(this.#listener.topicsInUse());
     const unused = [...this.#known.keys()].filter((topic) => !used.has(topic));
     this.forget(unused.slice(0, -maximumUnusedGrants / 2));
     this.#capacity = this.#known.size + maximumUnusedGrants / 2;
   }
+}
+
+function shuffled(list) {
+  const ranked = list.map((item) => ({ item, rank: Math.random() }));
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ item }) => item);
 }
 
 function grantsIn(answer, topics) {
@@ -2020,7 +2090,7 @@ class SocketSession extends Session {
   #rooms = new SocketRooms(this);
   #sentToken = "";
   #sentGrants = new Map(); // by topic, `{token, id, error}`
-  #publishes = new Map(); // those without a result by reference, as `{resolve, reject}`
+  #publishes = new Map(); // by reference, the functions that take the results
   #lastID = 0;
 
   async run(token) {
@@ -2043,7 +2113,6 @@ class SocketSession extends Session {
     });
     onAbort(signal, () => {
       for (const reader of registry.readers) reader.cancelJoining();
-      for (const { reject } of this.#publishes.values()) reject(new Error("the connection closed"));
     });
     await abortable(new Promise(() => {}), signal);
   }
@@ -2062,13 +2131,16 @@ class SocketSession extends Session {
     this.sendGrants(filtersOf(this.context.registry.interests));
   }
 
-  publish(message) {
-    return new Promise((resolve, reject) => {
-      const ref = this.newID("p");
-      this.#publishes.set(ref, { resolve, reject });
-      this.sendGrants([message.topic], "publish");
-      this.send({ op: "publish", ref, ...message });
-    });
+  async publish(events, topics, signal) {
+    const refs = events.map(() => this.newID("p"));
+    const results = refs.map((ref) => new Promise((resolve) => this.#publishes.set(ref, resolve)));
+    this.sendGrants(topics, "publish");
+    events.forEach((event, index) => this.#socket.sendText(`{"op":"publish","ref":"${refs[index]}",${event.slice(1)}`));
+    try {
+      return await abortable(abortable(Promise.all(results), this.scope.signal), signal);
+    } finally {
+      for (const ref of refs) this.#publishes.delete(ref);
+    }
   }
 
   send(message) {
@@ -2145,11 +2217,8 @@ class SocketSession extends Session {
     this.receiveNotice(item, this.scope);
   }
 
-  #finishPublish(result) {
-    const publish = this.#publishes.get(result.ref);
-    this.#publishes.delete(result.ref);
-    if (result.op === "error") publish?.reject(errorOf(result));
-    else publish?.resolve(result);
+  #finishPublish({ op, ref, ...result }) {
+    this.#publishes.get(ref)?.(op === "error" ? { error: result } : result);
   }
 }
 
@@ -2324,73 +2393,557 @@ class Connection {
   }
 }
 
-// src/publishing.js
+// src/publishing/batch.js
 
+const maxBatchBytes = 256 << 10;
+const maxBatchMessages = 1_000;
+const maxGrantHeader = 6_000; // bytes; proxies refuse a header line of 8 KiB
+const maxSocketMessages = 256;
+const maxSocketBytes = 64 << 10;
+
+class Batch {
+  messages = new Map();
+  events = [];
+  grants = [];
+  bytes = 1;
+  #maxBytes;
+  #maxMessages = maxBatchMessages;
+  #grantBytes = 0;
+  #avoidsSocket = false;
+
+  constructor(maxBytes) {
+    this.#maxBytes = maxBytes;
+  }
+
+  get size() {
+    return this.events.length;
+  }
+
+  get fitsSocket() {
+    return !this.#avoidsSocket && this.size <= maxSocketMessages && this.bytes <= maxSocketBytes;
+  }
+
+  take(queue, grant = "") {
+    if (this.size > 0 && this.#grantBytes + grant.length > maxGrantHeader) return false;
+    const taken = [];
+    let predecessor = null;
+    for (const message of queue.messages) {
+      if (predecessor && !message.isStored) break;
+      const condition = predecessor ? `"ifStored":${JSON.stringify(predecessor.key)},` : "";
+      if (!this.#add(message, condition)) break;
+      taken.push(message);
+      if (message.isStored) predecessor = message;
+    }
+    if (taken.length === 0) return false;
+    this.messages.set(queue, taken);
+    if (grant) this.grants.push(grant);
+    this.#grantBytes += grant ? grant.length + 1 : 0;
+    queue.markSent(taken);
+    return true;
+  }
+
+  #add(message, condition) {
+    const bytes = this.bytes + message.bytes + condition.length + 1;
+    const maxMessages = Math.min(this.#maxMessages, message.maxBatchSize);
+    if (this.size > 0 && (bytes > this.#maxBytes || this.size >= maxMessages)) return false;
+    this.bytes = bytes;
+    this.#maxMessages = maxMessages;
+    this.#avoidsSocket ||= message.avoidsSocket;
+    this.events.push(condition ? `{${condition}${message.json.slice(1)}` : message.json);
+    return true;
+  }
+}
+
+// src/publishing/topic-queue.js
+
+const maxUnstoredWait = 1_000;
 const longestRetry = 540_000; // A node forgets an idempotency key after ten minutes.
 
-async function publishMessage(context, connection, topic, data, options) {
-  const { key = randomKey(), signal } = options;
-  throwIfAborted(signal);
-  const message = encodeMessage(topic, data, { ...options, key });
-  JSON.stringify(message);
-  const scope = new Scope(signal);
-  const retryFor = context.options.retryFor ?? defaultRetryFor;
-  const deadline = Date.now() + retryFor;
-  const lastSafeAttempt = Date.now() + Math.max(retryFor, longestRetry);
-  scope.after(retryFor, () => scope.end(new Error("no response in time")));
-  let outcome = "refused";
-  let error;
-  try {
-    for (let attempt = 0; !scope.hasEnded; attempt += 1) {
-      try {
-        const socketOf = () => (attempt === 0 ? connection.socket : null);
-        return await abortable(publishOnce(context, socketOf, message, scope.signal), scope.signal);
-      } catch (cause) {
-        throwIfAborted(signal);
-        error = context.http.explain(cause);
-        const limit = limitBeyond(deadline, error);
-        if (limit) error = limit;
-        if (limit || error instanceof RefusedError) break;
-        if (error.outcome !== "refused") outcome = "unknown";
-        const latest = error.problem?.retryAfter
-          ? (error.problem.retryAfter * 1000 + deadline - Date.now()) / 2
-          : Infinity;
-        await pause(Math.min(error.delay ?? backoff(attempt), latest), scope.signal);
-        if (outcome === "unknown" && Date.now() > lastSafeAttempt) break;
+class QueuedMessage {
+  isInRequest = false;
+  uncertainty = null;
+  hasNewCredentials = false;
+  avoidsSocket = false;
+  maxBatchSize = Infinity;
+
+  constructor(event, now, retryFor, onEnd) {
+    this.key = event.key;
+    this.isStored = event.stored !== false;
+    this.json = JSON.stringify(event);
+    this.bytes = 3 * this.json.length - 2 * this.json.replace(/[^ -~]/g, "").length;
+    this.calledAt = now.wall;
+    this.deadline = now.awake + retryFor;
+    this.onEnd = onEnd;
+  }
+}
+
+class TopicQueue {
+  state = "idle";
+  messages = new Set();
+  failures = 0;
+  #waitingUnstored = new Set();
+
+  constructor(topic) {
+    this.topic = topic;
+  }
+
+  get first() {
+    return this.messages.values().next().value;
+  }
+
+  get hasStoredMessages() {
+    for (const message of this.messages) if (message.isStored) return true;
+    return false;
+  }
+
+  enter(state) {
+    console.assert(state === "idle" || this.state === "idle", `a queue that is ${this.state} cannot become ${state}`);
+    this.state = state;
+    this.#keepNewestUnstored();
+  }
+
+  add(message) {
+    this.messages.add(message);
+    if (!message.isStored) this.#waitingUnstored.add(message);
+    this.#keepNewestUnstored();
+  }
+
+  markSent(messages) {
+    this.state = "sending";
+    for (const message of messages) {
+      message.isInRequest = true;
+      this.#waitingUnstored.delete(message);
+    }
+  }
+
+  withdraw(message) {
+    if (!message.isInRequest && !message.uncertainty) this.#drop(message);
+  }
+
+  removeOutdated(now) {
+    for (const message of this.#waitingUnstored) if (now.wall - message.calledAt > maxUnstoredWait) this.#drop(message);
+    const { first } = this;
+    if (first?.uncertainty && now.wall - first.uncertainty.since > longestRetry) {
+      this.#fail(first, first.uncertainty.error);
+    }
+  }
+
+  receive(sent, results, { sentAt, canRenew }) {
+    const next = {};
+    const lastStored = results.map(({ value }) => Boolean(value?.position) && !value.duplicate).lastIndexOf(true);
+    const failed = [];
+    for (const [index, message] of sent.entries()) {
+      const { value, error } = results[index];
+      message.isInRequest = false;
+      if (error && message.isStored) this.#noteUncertainty(message, error, sentAt);
+      if (value) {
+        this.#end(message, null, value);
+      } else if (!message.isStored) {
+        this.#receiveForUnstored(message, error, next);
+      } else if (index < lastStored && !message.uncertainty) {
+        this.#end(message, finalError(message, error ?? notSentError(this.topic)));
+      } else if (error) {
+        message.avoidsSocket = true;
+        if (!(error instanceof RefusedError)) next.retryError ??= error;
+        else if (isAboutAccess(error) && canRenew && !message.hasNewCredentials) next.needsCredentials = true;
+        else failed.push([message, error]);
       }
     }
-  } finally {
-    scope.release();
+    for (const [message, error] of failed) this.#fail(message, error);
+    if (!next.retryError && !next.dropError) this.failures = 0;
+    return next;
   }
-  throwIfAborted(signal);
-  throw Object.assign(error, { outcome, key });
+
+  giveUpOverdue(error, now) {
+    for (const message of this.messages) {
+      if (!message.isStored) continue;
+      const limit = limitBeyond(message.deadline - now.awake, error);
+      if (!limit && now.awake < message.deadline) return;
+      this.#fail(message, limit ?? error);
+    }
+  }
+
+  close() {
+    for (const message of this.messages) {
+      if (!message.isStored) this.#drop(message);
+      else if (message.isInRequest || message.uncertainty) this.#end(message, interruptedError(message));
+      else this.#end(message, closedError(message));
+    }
+  }
+
+  #receiveForUnstored(message, error, next) {
+    if (error instanceof RefusedError) {
+      this.#end(message, finalError(message, error));
+    } else {
+      next.dropError ??= error;
+      this.#drop(message);
+    }
+  }
+
+  #noteUncertainty(message, error, since) {
+    const isRefusal = error instanceof RefusedError || error.outcome === "refused";
+    if (!isRefusal && error.problem?.status !== 429) message.uncertainty ??= { since, error };
+  }
+
+  #fail(message, cause) {
+    if (!this.messages.has(message)) return;
+    const error = finalError(message, cause);
+    this.#end(message, error);
+    if (error.outcome !== "unknown") return;
+    for (const other of this.messages) {
+      if (!other.isStored) this.#drop(other);
+      else if (other.uncertainty) this.#end(other, copyOf(cause, { outcome: "unknown", key: other.key }));
+      else this.#end(other, finalError(other, notSentError(this.topic)));
+    }
+  }
+
+  #keepNewestUnstored() {
+    if (this.state !== "backing-off" && this.state !== "throttled") return;
+    for (const message of this.#waitingUnstored) if (this.#waitingUnstored.size > 1) this.#drop(message);
+  }
+
+  #drop(message) {
+    this.#end(message, null, droppedResult());
+  }
+
+  #end(message, error, result) {
+    this.#waitingUnstored.delete(message);
+    if (this.messages.delete(message)) message.onEnd(error, result);
+  }
 }
 
-async function publishOnce(context, socketOf, message, signal) {
-  const { token, grants } = context;
-  const missing = grants.missing([message.topic], "publish");
-  if (missing.length > 0) await grants.load(missing, "publish");
-  const isRenewal = message.lease && !message.datacontenttype;
-  const socket = isRenewal ? null : socketOf();
-  try {
-    if (socket) return await socket.publish(message);
-  } catch (error) {
-    if (!isAboutAccess(error) || !(token.isRenewable || grants.areUsed)) throw error;
-  }
-  throwIfAborted(signal);
-  return context.http.attempt((attempt) => publishByRequest(context, message, attempt), signal);
+function droppedResult() {
+  return { stored: false, dropped: true };
 }
 
-async function publishByRequest({ http, token, grants }, message, signal) {
-  const usedToken = await token.get();
-  let result = await http.publish(message, signal);
-  if (result.error && isAboutAccess(errorOf(result.error))) {
-    const hasNewGrant = await grants.replace([message.topic], "publish");
-    const hasNewToken = (await token.replace(usedToken)) !== usedToken;
-    if (hasNewGrant || hasNewToken) result = await http.publish(message, signal);
+function closedError({ key }) {
+  const error = new NotSentError("The message was not sent, because the client is closed.");
+  return Object.assign(error, { outcome: "refused", key });
+}
+
+function interruptedError({ key }) {
+  const error = new UnavailableError("The client was closed before the node had confirmed the message.");
+  return Object.assign(error, { outcome: "unknown", key });
+}
+
+function notSentError(topic) {
+  return new NotSentError(
+    `The message was not sent, because an earlier message of '${topic}' may or may not be stored. Publish both again with their keys.`,
+  );
+}
+
+function finalError({ uncertainty, key }, cause) {
+  const isAboutMessage = [InvalidRequestError, ConflictError, TopicClosedError].some((type) => cause instanceof type);
+  return copyOf(cause, { outcome: uncertainty && !isAboutMessage ? "unknown" : "refused", key });
+}
+
+// src/publishing/publisher.js
+
+const maxQueueBytes = 32 << 20;
+const messageOverhead = 512; // bytes that a queued message counts besides its JSON
+const maxPublishRequests = 4;
+const maxRetryRequests = 2; // so that a shard that is down leaves requests for the other topics
+const slowRequest = 100; // after which the next request no longer waits for this one
+const unstoredPause = 250;
+const publishTimeout = 10_000; // for one attempt, plus the time of its upload
+const shortestPublishTimeout = 1_000; // however short `retryFor` is
+const slowestUpload = 20; // bytes a millisecond
+
+class Publisher {
+  #context;
+  #socketOf;
+  #scope = new Scope(); // It ends with `close`.
+  #queues = new Map(); // by topic
+  #ready = new Set(); // the queues that wait for a request, in the order of their arrival
+  #requests = new Set(); // as `{isRetry, isSlow}`
+  #queuedBytes = 0;
+  #maxBatchBytes = maxBatchBytes;
+  #throttles = new Map(); // the timers by queue
+  #awaitingApplication = null; // the queues that ask for credentials again after one common pause
+
+  constructor(context, socketOf) {
+    this.#context = context;
+    this.#socketOf = socketOf;
   }
-  if (result.error) throw errorOf(result.error);
-  return result;
+
+  get isClosed() {
+    return this.#scope.hasEnded;
+  }
+
+  publish(topic, data, options) {
+    return new Promise((resolve, reject) => {
+      throwIfAborted(options.signal);
+      if (typeof topic !== "string") throw new TypeError("The topic must be a string, such as 'orders/42'.");
+      const event = encodeMessage(topic, data, { ...options, key: options.key ?? randomKey() });
+      const isRenewal = event.lease && !event.datacontenttype && !event.type && !event.close;
+      if (isRenewal && !this.isClosed) this.#renewLease(event, options.signal, resolve, reject);
+      else this.#enqueue(event, options.signal, resolve, reject);
+    });
+  }
+
+  close() {
+    for (const queue of this.#queues.values()) queue.close();
+    for (const timer of this.#throttles.values()) clearTimeout(timer);
+    this.#ready.clear();
+    this.#scope.end();
+  }
+
+  get #retryFor() {
+    return this.#context.options.retryFor ?? defaultRetryFor;
+  }
+
+  #renewLease(event, signal, resolve, reject) {
+    const publisher = new Publisher(this.#context, () => null);
+    const detach = onAbort(this.#scope.signal, () => publisher.close());
+    const renewal = new Promise((...settle) => publisher.#enqueue(event, signal, ...settle));
+    renewal.then(resolve, reject).finally(() => {
+      detach();
+      publisher.close();
+    });
+  }
+
+  #enqueue(event, signal, resolve, reject) {
+    const message = new QueuedMessage(event, clocks(), this.#retryFor, (error, result) => {
+      this.#queuedBytes -= bytes;
+      clearTimeout(expiry);
+      detach();
+      if (error) reject(error);
+      else resolve(result);
+    });
+    const bytes = message.bytes + messageOverhead;
+    if (this.isClosed || (this.#queuedBytes > 0 && this.#queuedBytes + bytes > maxQueueBytes)) {
+      if (message.isStored) reject(this.isClosed ? closedError(message) : queueFullError(message));
+      else resolve(droppedResult());
+      return;
+    }
+    this.#queuedBytes += bytes;
+    const queue = this.#queues.get(event.topic) ?? new TopicQueue(event.topic);
+    this.#queues.set(event.topic, queue);
+    const expiry = message.isStored ? undefined : setTimeout(() => this.#withdraw(queue, message), maxUnstoredWait);
+    const detach = onAbort(signal, () => {
+      reject(reasonOf(signal));
+      this.#withdraw(queue, message);
+    });
+    queue.add(message);
+    if (queue.state === "idle" || (queue.state === "throttled" && message.isStored)) this.#resume(queue);
+  }
+
+  #withdraw(queue, message) {
+    queue.withdraw(message);
+    if (queue.state === "ready" && queue.messages.size === 0) this.#resume(queue);
+  }
+
+
+  #resume(queue, { hasAskedForGrant = false } = {}) {
+    this.#ready.delete(queue);
+    clearTimeout(this.#throttles.get(queue));
+    this.#throttles.delete(queue);
+    queue.enter("idle");
+    if (queue.messages.size === 0) {
+      this.#queues.delete(queue.topic);
+    } else if (!hasAskedForGrant && this.#context.grants.missing([queue.topic], "publish").length > 0) {
+      this.#authorize(queue, () => this.#context.grants.require([queue.topic], "publish"));
+    } else {
+      queue.enter("ready");
+      this.#ready.add(queue);
+      this.#startRequest();
+    }
+  }
+
+  async #authorize(queue, getCredentials) {
+    queue.enter("authorizing");
+    try {
+      await this.#attempt(getCredentials, lateCredentials);
+    } catch (error) {
+      queue.enter("idle");
+      queue.giveUpOverdue(error, clocks());
+      return this.#awaitApplication(queue);
+    }
+    this.#resume(queue, { hasAskedForGrant: true });
+  }
+
+  #renewCredentials(queue, refused, refusedToken) {
+    const { token, grants } = this.#context;
+    this.#authorize(queue, async () => {
+      await token.replace(refusedToken);
+      await grants.replace([queue.topic], "publish");
+      for (const message of refused) message.hasNewCredentials = true;
+    });
+  }
+
+  #awaitApplication(queue) {
+    if (!queue.hasStoredMessages) return this.#throttle(queue, unstoredPause);
+    queue.failures += 1;
+    queue.enter("backing-off");
+    if (this.#awaitingApplication) return this.#awaitingApplication.push(queue);
+    this.#awaitingApplication = [queue];
+    this.#scope.after(Math.min(backoff(queue.failures - 1), queue.first.deadline - clocks().awake), () => {
+      const queues = this.#awaitingApplication;
+      this.#awaitingApplication = null;
+      for (const each of queues) this.#resume(each);
+    });
+  }
+
+  #backOff(failed) {
+    const now = clocks();
+    let advised = 0;
+    let latest = Infinity;
+    for (const [queue, error] of failed) {
+      queue.failures += 1;
+      queue.enter("backing-off");
+      const timeLeft = queue.first.deadline - now.awake;
+      const retryAfter = error.problem?.retryAfter;
+      advised = Math.max(advised, error.delay ?? 0);
+      latest = Math.min(latest, retryAfter ? (retryAfter * 1000 + timeLeft) / 2 : timeLeft);
+    }
+    const attempt = Math.min(...failed.map(([queue]) => queue.failures)) - 1;
+    this.#scope.after(Math.min(advised || backoff(attempt), latest), () => {
+      for (const [queue] of failed) this.#resume(queue);
+    });
+  }
+
+  #throttle(queue, delay) {
+    if (this.isClosed) return;
+    queue.enter("throttled");
+    this.#throttles.set(
+      queue,
+      backgroundTimer(delay, () => this.#resume(queue)),
+    );
+  }
+
+
+  #startRequest({ afterResponse = false } = {}) {
+    const requests = [...this.#requests];
+    if (requests.length >= maxPublishRequests) return;
+    if (!afterResponse && !requests.every(({ isSlow }) => isSlow)) return;
+    const mayRetry = requests.filter(({ isRetry }) => isRetry).length < maxRetryRequests;
+    for (const queue of this.#ready) {
+      const isRetry = queue.failures > 0;
+      if (mayRetry || !isRetry) return void this.#runRequest({ isRetry, isSlow: false });
+    }
+  }
+
+  async #runRequest(request) {
+    const { token } = this.#context;
+    this.#requests.add(request);
+    const cancelTimer = this.#scope.after(slowRequest, () => {
+      request.isSlow = true;
+      this.#startRequest();
+    });
+    const signedIn = await this.#attempt(() => token.get(), lateCredentials).then(
+      (usedToken) => ({ usedToken, error: null }),
+      (error) => ({ usedToken: "", error }),
+    );
+    const batch = this.#fillBatch(request);
+    if (batch.size > 0) {
+      const sentAt = Date.now();
+      const response = signedIn.error ? { error: signedIn.error } : await this.#send(batch, signedIn.usedToken);
+      if (!this.isClosed) this.#receive(batch, response, { sentAt, usedToken: signedIn.usedToken });
+    }
+    cancelTimer();
+    this.#requests.delete(request);
+    this.#startRequest({ afterResponse: true });
+  }
+
+  #fillBatch({ isRetry }) {
+    const batch = new Batch(this.#maxBatchBytes);
+    const now = clocks();
+    for (const queue of this.#ready) {
+      if (queue.failures > 0 !== isRetry) continue;
+      queue.removeOutdated(now);
+      if (queue.messages.size === 0) this.#resume(queue);
+      else if (batch.take(queue, this.#context.grants.tokens([queue.topic], "publish")[0])) this.#ready.delete(queue);
+      else break;
+    }
+    return batch;
+  }
+
+  async #send(batch, token) {
+    const { http } = this.#context;
+    const socket = batch.fitsSocket ? this.#socketOf() : null;
+    const topics = [...batch.messages.keys()].map(({ topic }) => topic);
+    const work = (signal) =>
+      socket
+        ? socket.publish(batch.events, topics, signal)
+        : http.attempt((attempt) => http.publish(batch.events, token, batch.grants, attempt), signal);
+    const late = () => new Error("no response in time");
+    try {
+      return { results: await this.#attempt(work, late, batch.bytes / slowestUpload) };
+    } catch (cause) {
+      if (socket?.isOpen) socket.check();
+      return { error: http.explain(cause) };
+    }
+  }
+
+  #attempt(work, late, uploadTime = 0) {
+    const timeout = Math.min(publishTimeout + uploadTime, Math.max(this.#retryFor, shortestPublishTimeout));
+    return withTimeout(work, { timeout, late, signal: this.#scope.signal });
+  }
+
+  #receive(batch, response, { sentAt, usedToken }) {
+    const { token, grants } = this.#context;
+    const canRenew = token.isRenewable || grants.areUsed;
+    const results = response.results?.map(resultOf) ?? this.#resultsAfter(response.error, batch);
+    const now = clocks();
+    const failed = [];
+    let start = 0;
+    for (const [queue, sent] of batch.messages) {
+      const own = results.slice(start, start + sent.length);
+      const next = queue.receive(sent, own, { sentAt, canRenew });
+      start += sent.length;
+      queue.enter("idle");
+      if (!sent[0].isStored && isAboutAccess(response.error ?? own[0].error)) {
+        token.discard(usedToken);
+        grants.discard([queue.topic]);
+      }
+      if (next.retryError) queue.giveUpOverdue(next.retryError, now);
+      if (next.retryError && queue.hasStoredMessages) failed.push([queue, next.retryError]);
+      else if (next.needsCredentials) this.#renewCredentials(queue, sent, usedToken);
+      else if (next.dropError && !queue.hasStoredMessages) this.#throttle(queue, pauseAfterDrop(next.dropError));
+      else this.#resume(queue);
+    }
+    if (failed.length > 0) this.#backOff(failed);
+    if (response.error instanceof UnavailableError) {
+      for (const queue of this.#ready) queue.giveUpOverdue(response.error, now);
+    }
+  }
+
+  #resultsAfter(error, batch) {
+    const messages = [...batch.messages.values()].flat();
+    const isAboutOneMessage = error instanceof InvalidRequestError && messages.length > 1;
+    const isAboutOneGrant =
+      error instanceof ForbiddenError &&
+      batch.grants.length > 0 &&
+      batch.messages.size > 1 &&
+      messages.some((message) => message.hasNewCredentials || !message.isStored);
+    if (!isAboutOneMessage && !isAboutOneGrant) return messages.map(() => ({ error }));
+    if (error.problem.status === 413) this.#maxBatchBytes = Math.min(this.#maxBatchBytes, batch.bytes / 2);
+    for (const message of messages) message.maxBatchSize = Math.ceil(messages.length / 2);
+    return messages.map(() => ({}));
+  }
+}
+
+function resultOf(answer) {
+  if (!answer.error) return { value: answer };
+  return answer.error.code === "predecessor-missing" || answer.error.status === 424
+    ? {}
+    : { error: errorOf(answer.error) };
+}
+
+function pauseAfterDrop({ problem }) {
+  return Math.max(unstoredPause, ((problem?.retryAfter ?? 0) - 1) * 1000);
+}
+
+function lateCredentials() {
+  const error = new UnavailableError("The function 'token' or 'grants' has not returned in time.");
+  return Object.assign(error, { outcome: "refused" });
+}
+
+function queueFullError({ key }) {
+  const error = new QueueFullError(
+    `The message was not sent, because ${maxQueueBytes >> 20} MiB of messages are waiting. Await earlier calls of publish, and then try again.`,
+  );
+  return Object.assign(error, { outcome: "refused", key });
 }
 
 function randomKey() {
@@ -3095,6 +3648,7 @@ export class Client {
   #context;
   #registry;
   #connection;
+  #publisher;
 
   constructor(url = globalThis.location?.href, options = {}) {
     checkPlatform();
@@ -3114,6 +3668,7 @@ export class Client {
     );
     this.#context = { options, http, token, grants, registry: this.#registry };
     this.#connection = new Connection(this.#context);
+    this.#open();
   }
 
   get status() {
@@ -3121,6 +3676,7 @@ export class Client {
   }
 
   subscribe(filters, handler, options = {}) {
+    this.#open();
     const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
     if (!options.signal?.aborted) this.#registry.addSubscription(subscription);
     return subscription;
@@ -3139,7 +3695,7 @@ export class Client {
   }
 
   publish(topic, data, options = {}) {
-    return publishMessage(this.#context, this.#connection, topic, data, options);
+    return this.#publisher.publish(topic, data, options);
   }
 
   stop(topic, options = {}) {
@@ -3147,6 +3703,7 @@ export class Client {
   }
 
   presence(topic, handler, options = {}) {
+    this.#open();
     const room = new Room(this.#registry, topic, handler, options);
     if (!options.signal?.aborted) this.#registry.addRoom(room);
     return room;
@@ -3162,8 +3719,14 @@ export class Client {
   }
 
   close() {
+    this.#publisher.close();
     this.#registry.clear();
     this.#connection.reconnect();
+  }
+
+  #open() {
+    if (this.#publisher && !this.#publisher.isClosed) return;
+    this.#publisher = new Publisher(this.#context, () => this.#connection.socket);
   }
 
 

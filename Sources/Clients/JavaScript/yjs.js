@@ -400,11 +400,7 @@ export class TidingsProvider {
         return (await this.#client.publish(this.#topicOf(id), data, { retain: true, ...options, key })).position;
       } catch (error) {
         const { problem } = error;
-        if (
-          options.ifMatch &&
-          (problem?.status === 412 || problem?.code === "precondition-failed" || error.name === "TopicClosedError")
-        )
-          return null;
+        if (options.ifMatch && ["ConflictError", "TopicClosedError"].includes(error.name)) return null;
         if (problem?.status === 413 && data instanceof Uint8Array && this.#shrinkPieces(data.length, problem))
           return null;
         if (!isAway(error) || this.#ending) throw error;

@@ -234,7 +234,8 @@ class ClientTests(JavaScriptTestCase):
           const {{ signal }} = record.control;
           client.presence("room", undefined, {{ signal }});
           record.loop = failure(collect(client.events("quiet", {{ signal }})));
-          record.publish = failure(connect("http://127.0.0.1:{free_port()}").publish("a", "", {{ signal }}));
+          const unreachable = connect("http://127.0.0.1:{free_port()}");
+          record.publish = failure(unreachable.publish("a", "", {{ signal }})).finally(() => unreachable.close());
           record.relay = client.relay(`runs/${{transport}}`, async function* () {{ yield "word"; await new Promise(() => {{}}); }}, {{ signal }});
           for await (const {{ text }} of client.readRun(`runs/${{transport}}`, {{ startWithin: Infinity, signal }})) if (text) break;
         """)

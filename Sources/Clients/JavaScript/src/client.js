@@ -6,7 +6,7 @@ import { Grants, Token } from "./credentials.js";
 import { decodeEvent } from "./encoding.js";
 import { HTTP } from "./http.js";
 import { checkPlatform, originOf } from "./platform.js";
-import { publishMessage } from "./publishing.js";
+import { Publisher } from "./publishing/publisher.js";
 import { iterateEvents, readHistory } from "./reading.js";
 import { Registry } from "./registry.js";
 import { Room } from "./room.js";
@@ -23,6 +23,7 @@ export class Client {
   #context;
   #registry;
   #connection;
+  #publisher;
 
   /**
    * @param {string | URL} url
@@ -46,6 +47,7 @@ export class Client {
     );
     this.#context = { options, http, token, grants, registry: this.#registry };
     this.#connection = new Connection(this.#context);
+    this.#open();
   }
 
   get status() {
@@ -54,6 +56,7 @@ export class Client {
 
   /** @param {Public.SubscribeOptions} options */
   subscribe(filters, handler, options = {}) {
+    this.#open();
     const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
     if (!options.signal?.aborted) this.#registry.addSubscription(subscription);
     return subscription;
@@ -72,7 +75,7 @@ export class Client {
   }
 
   publish(topic, data, options = {}) {
-    return publishMessage(this.#context, this.#connection, topic, data, options);
+    return this.#publisher.publish(topic, data, options);
   }
 
   /** @param {Public.Abortable} options */
@@ -82,6 +85,7 @@ export class Client {
 
   /** @param {Public.PresenceOptions} options */
   presence(topic, handler, options = {}) {
+    this.#open();
     const room = new Room(this.#registry, topic, handler, options);
     if (!options.signal?.aborted) this.#registry.addRoom(room);
     return room;
@@ -97,8 +101,15 @@ export class Client {
   }
 
   close() {
+    this.#publisher.close();
     this.#registry.clear();
     this.#connection.reconnect();
+  }
+
+  /** A subscription or a room opens a closed client again, because React's StrictMode runs each cleanup once early. */
+  #open() {
+    if (this.#publisher && !this.#publisher.isClosed) return;
+    this.#publisher = new Publisher(this.#context, () => this.#connection.socket);
   }
 
   // -- For the other files of this package, and for its tests. These are not public.

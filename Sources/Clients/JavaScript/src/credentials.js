@@ -8,6 +8,7 @@ import { backoff, callApplication, pause } from "./time.js";
 const credentialsTimeout = 10_000; // for a call of `token` or `grants`
 export const tokenRenewalMargin = 30_000; // before its expiry
 const maximumTopicsPerCall = 500; // web frameworks accept bodies of about 100 kB
+const callsAfterFailure = 8; // over which the topics of failed calls are spread
 const longestGrantSeconds = 86_400; // that a node accepts
 const maximumUnusedGrants = 1_000; // for topics that the client has only read or published to
 
@@ -48,6 +49,11 @@ export class Token {
     return this.current === refused ? this.renew() : this.current;
   }
 
+  /** The node has refused this token, so the next request asks for a new one. */
+  discard(refused) {
+    if (this.current === refused) this.#renewAt = 0;
+  }
+
   /** Whether the token itself lets its user "subscribe" or "publish". Only the node knows what its rules allow. */
   allows(action, topic) {
     const lists = [this.#allowed[action], action === "publish" && this.#allowed.manage].filter(Array.isArray);
@@ -80,9 +86,9 @@ export class Grants {
   #source;
   #token;
   #listener;
-  #known = new Map(); // by topic, `{token, staleAt, dueAt}`; the token is empty if there is no grant
+  #known = new Map(); // by topic, `{token, staleAt, dueAt, hasFailed}`; the token is empty if there is no grant
   #loading = new Map(); // promises by topic
-  #nextCall = null; // the call of `source` that still collects topics, as `{topics, done}`
+  #gathering = null; // the topics that are requested in this tick, and a promise of their calls by topic
   #retryPause = null; // after which all that wait for grants ask again, together
   #capacity = maximumUnusedGrants;
 
@@ -138,6 +144,16 @@ export class Grants {
     if (failure) throw copyOf(failure, { outcome: "refused", withoutGrant });
   }
 
+  /** Asks about the topics that are missing. As with the token, old grants may be valid while the application is down. */
+  async require(topics, action) {
+    const missing = this.missing(topics, action);
+    try {
+      await this.load(missing, action);
+    } catch (error) {
+      if (!missing.every((topic) => this.tokens([topic], action).length > 0)) throw error;
+    }
+  }
+
   /** Asks until the application has answered, or `signal` is aborted. */
   async obtain(filters, signal) {
     for (let attempt = 0; !signal.aborted; attempt += 1) {
@@ -160,6 +176,11 @@ export class Grants {
     return this.tokens(filters, action).join() !== before;
   }
 
+  /** The node has refused these grants, so the next request asks for new ones. */
+  discard(topics) {
+    for (const topic of topics) Object.assign(this.#known.get(topic) ?? {}, { staleAt: 0, dueAt: 0 });
+  }
+
   forget(topics) {
     for (const topic of topics) this.#known.delete(topic);
   }
@@ -170,21 +191,37 @@ export class Grants {
   }
 
   #enqueue(topic) {
-    if (!this.#nextCall || this.#nextCall.topics.length >= maximumTopicsPerCall) {
-      const call = { topics: [], done: null };
-      // A call that follows a full one waits for it and fails with it. Otherwise an application that is down would get
-      // them all.
-      call.done = Promise.resolve(this.#nextCall?.done)
-        .finally(() => {
-          if (this.#nextCall === call) this.#nextCall = null;
-        })
-        .then(() => this.#ask(call.topics))
-        .finally(() => call.topics.forEach((each) => this.#loading.delete(each)));
-      this.#nextCall = call;
+    if (!this.#gathering) {
+      const topics = [];
+      const calls = Promise.resolve().then(() => {
+        this.#gathering = null;
+        return this.#startCalls(topics);
+      });
+      this.#gathering = { topics, calls };
     }
-    this.#nextCall.topics.push(topic);
-    this.#loading.set(topic, this.#nextCall.done);
-    return this.#nextCall.done;
+    this.#gathering.topics.push(topic);
+    const loaded = this.#gathering.calls.then((calls) => calls.get(topic)).finally(() => this.#loading.delete(topic));
+    this.#loading.set(topic, loaded);
+    return loaded;
+  }
+
+  /** One topic can make the application fail or hang. In ever new company, the other topics soon get their grants. */
+  #startCalls(topics) {
+    const hasFailed = (topic) => this.#known.get(topic)?.hasFailed;
+    const groups = Array.from({ length: callsAfterFailure }, () => []);
+    shuffled(topics.filter(hasFailed)).forEach((topic, index) => groups[index % callsAfterFailure].push(topic));
+    const calls = new Map();
+    for (const group of [topics.filter((topic) => !hasFailed(topic)), ...groups]) {
+      let call = null;
+      for (let start = 0; start < group.length; start += maximumTopicsPerCall) {
+        const part = group.slice(start, start + maximumTopicsPerCall);
+        // A call that follows a full one waits for it and fails with it. Otherwise an application that is down would get
+        // them all.
+        call = call ? call.then(() => this.#ask(part)) : this.#ask(part);
+        for (const topic of part) calls.set(topic, call);
+      }
+    }
+    return calls;
   }
 
   async #ask(topics) {
@@ -192,9 +229,11 @@ export class Grants {
     try {
       const call = async () => grantsIn((await source([...topics])) ?? {}, topics);
       const tokens = await callApplication("grants", call, credentialsTimeout);
-      if (this.#known.size >= this.#capacity) this.#forgetUnused();
+      this.#forgetUnused();
       topics.forEach((topic, index) => this.#keep(topic, tokens[index]));
     } catch (error) {
+      this.#forgetUnused();
+      for (const topic of topics) this.#known.set(topic, { ...this.#known.get(topic), hasFailed: true });
       this.#listener.onFailure(copyOf(error, { topics }));
       throw error;
     }
@@ -209,12 +248,18 @@ export class Grants {
   }
 
   #forgetUnused() {
+    if (this.#known.size < this.#capacity) return;
     const used = new Set(this.#listener.topicsInUse());
     const unused = [...this.#known.keys()].filter((topic) => !used.has(topic));
     // The newest ones may be for requests that are about to be sent.
     this.forget(unused.slice(0, -maximumUnusedGrants / 2));
     this.#capacity = this.#known.size + maximumUnusedGrants / 2;
   }
+}
+
+function shuffled(list) {
+  const ranked = list.map((item) => ({ item, rank: Math.random() }));
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ item }) => item);
 }
 
 /** Returns the grant of each topic in an answer of the application, or an empty text. */

@@ -20,6 +20,16 @@ export class TimeoutError extends TidingsError {
   name = "TimeoutError";
 }
 
+/** A publish was never sent: the client is closed, or an earlier message of its topic has an unknown outcome. */
+export class NotSentError extends TidingsError {
+  name = "NotSentError";
+}
+
+/** Too many messages wait to be published. */
+export class QueueFullError extends TidingsError {
+  name = "QueueFullError";
+}
+
 /** The node has rejected a request, and would reject it again. `problem` contains the reason. */
 export class RefusedError extends TidingsError {
   name = "RefusedError";
@@ -36,6 +46,10 @@ export class AddressError extends RefusedError {
 
 export class AuthenticationError extends RefusedError {
   name = "AuthenticationError";
+}
+
+export class ConflictError extends RefusedError {
+  name = "ConflictError";
 }
 
 export class ForbiddenError extends RefusedError {
@@ -60,6 +74,7 @@ const statusOfCode = {
   forbidden: 403,
   "grant-refused": 403,
   "topic-closed": 409,
+  "precondition-failed": 412,
   overloaded: 429,
   "too-many-connections": 429,
   unavailable: 503,
@@ -68,7 +83,13 @@ const statusOfCode = {
   "user-full": 507,
 };
 
-const errorOfStatus = { 401: AuthenticationError, 403: ForbiddenError, 409: TopicClosedError, 410: PositionGoneError };
+const errorOfStatus = {
+  401: AuthenticationError,
+  403: ForbiddenError,
+  409: TopicClosedError,
+  410: PositionGoneError,
+  412: ConflictError,
+};
 
 /** Converts a problem document, or an error message of a WebSocket. */
 export function errorOf(problem) {
@@ -85,10 +106,10 @@ export function delayOf(seconds) {
   return seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) };
 }
 
-/** Returns a `LimitError` if a limit refuses the request until after the deadline, and otherwise null. */
-export function limitBeyond(deadline, { problem, outcome, message }) {
+/** Returns a `LimitError` if a limit refuses the request for longer than `timeLeft`, and otherwise null. */
+export function limitBeyond(timeLeft, { problem, outcome, message }) {
   const retryAfter = problem?.retryAfter;
-  if (!(Date.now() + retryAfter * 1000 > deadline)) return null;
+  if (!(retryAfter * 1000 > timeLeft)) return null;
   return Object.assign(new LimitError(message), { problem, outcome, retryAfter });
 }
 

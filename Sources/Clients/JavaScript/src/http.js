@@ -80,11 +80,11 @@ export class HTTP {
     return this.call("GET", "v1/presence", { limit: 1000, topic }, "count", signal);
   }
 
-  /** Returns the result for one message. */
-  async publish(message, signal) {
-    const request = { method: "POST", path: "v1/publish", body: JSON.stringify([message]), signal };
-    const response = await this.send(request, { topics: [message.topic], action: "publish" });
-    return this.#read(response, "results").results[0];
+  /** Sends the JSON texts in `events` once, and returns the result for each. */
+  async publish(events, token, grants, signal) {
+    const request = { method: "POST", path: "v1/publish", body: `[${events.join(",")}]`, signal };
+    const { results } = this.#read(await this.#sendOnce(request, token, grants, false), "results");
+    return decoded(() => checkedResults(results, events.length));
   }
 
   /**
@@ -111,7 +111,7 @@ export class HTTP {
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
-        const limit = limitBeyond(deadline, error);
+        const limit = limitBeyond(deadline - Date.now(), error);
         if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
         await pause(error.delay ?? backoff(attempt), signal);
       }
@@ -142,10 +142,10 @@ export class HTTP {
   }
 
   /** Returns a successful response. After a refusal it tries once more with a new token and new grants. */
-  async send(request, { topics = [], action = "subscribe", keepsGrants = false, mayBeMissing = false } = {}) {
+  async send(request, { topics = [], keepsGrants = false, mayBeMissing = false } = {}) {
     const { signal } = request;
-    const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics, action), mayBeMissing);
-    await this.#loadGrants(topics, action, signal);
+    const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics), mayBeMissing);
+    await abortable(this.#grants.require(topics), signal);
     const token = await abortable(this.#token.get(), signal);
     try {
       return await attempt(token);
@@ -153,7 +153,7 @@ export class HTTP {
       if (!isAboutAccess(error)) throw error;
       const renewed = await abortable(this.#token.replace(token), signal);
       const refused = error.problem.topics ?? topics;
-      const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused, action), signal));
+      const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused), signal));
       if (renewed === token && !hasNewGrants) throw error;
       return attempt(renewed);
     }
@@ -179,18 +179,7 @@ export class HTTP {
     return this.send({ ...request, accept, signal }, { topics, keepsGrants });
   }
 
-  async #loadGrants(topics, action, signal) {
-    const missing = this.#grants.missing(topics, action);
-    if (missing.length === 0) return;
-    try {
-      await abortable(this.#grants.load(missing, action), signal);
-    } catch (error) {
-      // As with the token, the old grants may still be valid while the application does not answer.
-      if (!missing.every((topic) => this.#grants.tokens([topic], action).length > 0)) throw error;
-    }
-  }
-
-  async #sendOnce({ path, json, accept, signal, ...init }, token, grants, mayBeMissing) {
+  async #sendOnce({ path, json = null, accept = null, signal, ...init }, token, grants, mayBeMissing) {
     // The error of `fetch` would show the token.
     if (/[^ -~]/.test(token)) {
       const detail = "The token contains a line break or another character that is not allowed in an HTTP header.";
@@ -284,6 +273,11 @@ function exchange(url, { signal, ...init }) {
     return { ok, status, statusText, headers, json: jsonOrNull(await response.text()) };
   };
   return abortable(read(), signal).finally(detach);
+}
+
+function checkedResults(results, count) {
+  if (results.length === count && results.every((result) => result.error || result.time)) return results;
+  throw new TypeError(`the response to ${count} messages lacks a result`);
 }
 
 function jsonOrNull(text) {

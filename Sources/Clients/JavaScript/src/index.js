@@ -6,10 +6,13 @@ export { matches } from "./core/filters.js";
 export {
   AddressError,
   AuthenticationError,
+  ConflictError,
   ForbiddenError,
   InvalidRequestError,
   LimitError,
+  NotSentError,
   PositionGoneError,
+  QueueFullError,
   RefusedError,
   TidingsError,
   TimeoutError,

@@ -13,6 +13,19 @@ export function backoff(attempt) {
   return Math.random() * Math.min(longestBackoff, firstBackoff * 2 ** attempt);
 }
 
+/** Returns the time of day, and a time that on most platforms stands still while the device sleeps. */
+export function clocks() {
+  const wall = Date.now();
+  return { wall, awake: globalThis.performance?.now() ?? wall };
+}
+
+/** Like `setTimeout`, but Node.js does not wait for this timer before it exits. */
+export function backgroundTimer(delay, action) {
+  const timer = /** @type {any} */ (setTimeout(action, Math.min(delay, longestTimer)));
+  timer.unref?.();
+  return timer;
+}
+
 const abortReasons = new WeakMap();
 
 /** The lifetime of some work. It ends once, with a reason or with its parent, and then its timers stop. */

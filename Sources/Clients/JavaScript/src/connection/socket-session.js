@@ -13,7 +13,7 @@ export class SocketSession extends Session {
   #rooms = new SocketRooms(this);
   #sentToken = "";
   #sentGrants = new Map(); // by topic, `{token, id, error}`
-  #publishes = new Map(); // those without a result by reference, as `{resolve, reject}`
+  #publishes = new Map(); // by reference, the functions that take the results
   #lastID = 0;
 
   async run(token) {
@@ -38,8 +38,6 @@ export class SocketSession extends Session {
     });
     onAbort(signal, () => {
       for (const reader of registry.readers) reader.cancelJoining();
-      // They are repeated in another way.
-      for (const { reject } of this.#publishes.values()) reject(new Error("the connection closed"));
     });
     await abortable(new Promise(() => {}), signal);
   }
@@ -59,13 +57,17 @@ export class SocketSession extends Session {
     this.sendGrants(filtersOf(this.context.registry.interests));
   }
 
-  publish(message) {
-    return new Promise((resolve, reject) => {
-      const ref = this.newID("p");
-      this.#publishes.set(ref, { resolve, reject });
-      this.sendGrants([message.topic], "publish");
-      this.send({ op: "publish", ref, ...message });
-    });
+  /** Sends the JSON texts in `events`, and returns the result for each, as `/v1/publish` would. */
+  async publish(events, topics, signal) {
+    const refs = events.map(() => this.newID("p"));
+    const results = refs.map((ref) => new Promise((resolve) => this.#publishes.set(ref, resolve)));
+    this.sendGrants(topics, "publish");
+    events.forEach((event, index) => this.#socket.sendText(`{"op":"publish","ref":"${refs[index]}",${event.slice(1)}`));
+    try {
+      return await abortable(abortable(Promise.all(results), this.scope.signal), signal);
+    } finally {
+      for (const ref of refs) this.#publishes.delete(ref);
+    }
   }
 
   send(message) {
@@ -154,10 +156,7 @@ export class SocketSession extends Session {
     this.receiveNotice(item, this.scope);
   }
 
-  #finishPublish(result) {
-    const publish = this.#publishes.get(result.ref);
-    this.#publishes.delete(result.ref);
-    if (result.op === "error") publish?.reject(errorOf(result));
-    else publish?.resolve(result);
+  #finishPublish({ op, ref, ...result }) {
+    this.#publishes.get(ref)?.(op === "error" ? { error: result } : result);
   }
 }

@@ -59,7 +59,11 @@ export class Socket {
   }
 
   send(message) {
-    if (this.#socket.readyState === openState) this.#socket.send(JSON.stringify(message));
+    this.sendText(JSON.stringify(message));
+  }
+
+  sendText(text) {
+    if (this.#socket.readyState === openState) this.#socket.send(text);
   }
 
   /** Ends the scope unless the node answers now. Other frames prove nothing: they can be from before a sleep. */

@@ -2,6 +2,7 @@
 
 import { setMaxListeners } from "node:events";
 import { createInterface } from "node:readline";
+import { setTimeout as sleep } from "node:timers/promises";
 import { InvalidRequestError, RefusedError, TidingsError } from "tidings";
 import { connect, createGrants, createToken, DeadLetter } from "tidings/server";
 import WebSocket from "ws";
@@ -9,6 +10,7 @@ import WebSocket from "ws";
 const clients = {};
 const subscriptions = {};
 const workers = {};
+const calls = {}; // of publish that nobody awaits
 const notes = {}; // the retries of a client, or the filters that a subscription has lost
 let control = new AbortController();
 
@@ -31,6 +33,23 @@ function describe({ topic, type = null, sender = null, data, properties, respons
     fields.properties = Object.fromEntries(Object.entries(properties).map(([name, value]) => [name, [value].flat()]));
   if (data instanceof Uint8Array) return { ...fields, hex: Buffer.from(data).toString("hex") };
   return { ...fields, [typeof data === "string" ? "text" : "json"]: data };
+}
+
+function describeError(error) {
+  if (!(error instanceof TidingsError)) throw error;
+  return { kind: error.name, message: error.message, outcome: error.outcome, key: error.key };
+}
+
+async function publish(client, { topic, text, json, hex, size, correlation, ttl, ...given }, signal) {
+  const data = hex ? Buffer.from(hex, "hex") : size ? "x".repeat(size) : (text ?? json);
+  const options = {
+    ...Object.fromEntries(Object.entries(given).filter(([, value]) => value !== null)),
+    ttl: ttl ? `${Math.ceil(ttl * 1000)}ms` : undefined,
+    correlationData: correlation && Buffer.from(correlation, "hex"),
+    signal,
+  };
+  const { duplicate = false, dropped = false, position = null } = await client.publish(topic, data, options);
+  return { duplicate, dropped, position };
 }
 
 async function fetched(url, init) {
@@ -150,12 +169,16 @@ class Handlers extends Inbox {
 const commands = {
   features: () => [
     ...["catch-up", "own-ca", "retry-reports", "newest", "grants", "partial-refusal", "changing-filters", "presence"],
-    ...["connection-check", "signing", "load", "moderation", "workers"],
+    ...["connection-check", "signing", "load", "moderation", "workers", "queue", "cancel"],
   ],
 
   reset() {
     control.abort();
     control = new AbortController();
+    for (const name of Object.keys(clients)) {
+      clients[name].close();
+      delete clients[name];
+    }
   },
 
   connect({ name, urls: [url], retryFor, tokenUrl, grantUrl, deflate }) {
@@ -178,20 +201,24 @@ const commands = {
   reported: ({ name }) => notes[name],
   checkConnection: ({ client }) => clients[client].checkConnection(),
 
-  async publish({ client, topic, text, json, hex, type, key, retain, close, properties, responseTopic, correlation }) {
-    const options = {
-      type,
-      key,
-      retain,
-      close,
-      properties,
-      responseTopic,
-      correlationData: correlation && Buffer.from(correlation, "hex"),
-      signal: control.signal,
-    };
-    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : (text ?? json), options);
-    return { duplicate };
+  publish: ({ client, ...message }) => publish(clients[client], message, control.signal),
+
+  async enqueue({ name, client, messages, interval }) {
+    calls[name] = [];
+    for (const message of messages) {
+      const cancellation = new AbortController();
+      const outcome = publish(clients[client], message, cancellation.signal).then(
+        (value) => ({ value }),
+        (error) => ({ error: error.name === "AbortError" ? { kind: "Cancelled", message: "" } : describeError(error) }),
+      );
+      calls[name].push({ outcome, cancellation });
+      if (interval) await sleep(interval * 1000);
+    }
   },
+
+  outcomes: ({ name }) => Promise.all(calls[name].map(({ outcome }) => outcome)),
+  cancel: ({ name, index }) => calls[name][index].cancellation.abort(),
+  close: ({ client }) => clients[client].close(),
 
   async subscribe({ name, client, filters, newest, continues, changes, ...start }) {
     const source = newest ? connect(clients[client].base, { ...clients[client].options, newest }) : clients[client];
@@ -266,13 +293,7 @@ async function run({ id, op, ...options }) {
     console.log(JSON.stringify({ id, value: await commands[op](options) }));
   } catch (error) {
     if (error.name === "AbortError") return;
-    if (!(error instanceof TidingsError)) throw error;
-    console.log(
-      JSON.stringify({
-        id,
-        error: { kind: error.name, message: error.message, outcome: error.outcome, key: error.key },
-      }),
-    );
+    console.log(JSON.stringify({ id, error: describeError(error) }));
   }
 }
 
