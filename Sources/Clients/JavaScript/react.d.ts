@@ -7,6 +7,7 @@ import type {
   Run,
   RunOptions,
   Start,
+  StateOptions,
   TidingsError,
   TidingsEvent,
 } from "./tidings.js";
@@ -31,6 +32,13 @@ export function useSubscription<Data = unknown>(
   filters: Filters | null,
   options?: SubscriptionHookOptions<Data>,
 ): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
+
+/** Returns the current values of a filter by topic, and keeps them equal to the node's. Each change brings a new map. */
+export function useLiveState<Data = unknown>(
+  client: Client | null,
+  filter: string | null,
+  options?: Pick<StateOptions<Data>, "decode" | "maxBytes">,
+): Live & { values: ReadonlyMap<string, TidingsEvent<Data>>; isComplete: boolean };
 
 /** Returns the data of `load`, with all later events applied to it. It loads again after a gap, and when `key` changes. */
 export function useLoaded<State, Data = unknown>(

@@ -13,6 +13,8 @@ const defaultKeep = 1_000; // events that useSubscription returns by default
 const noData = {};
 /** @type {StateOf<typeof Hooks.useSubscription<any>>} */
 const noEvents = { events: [], ended: false };
+/** @type {StateOf<typeof Hooks.useLiveState<any>>} */
+const noValues = { values: new Map(), isComplete: false };
 /** @type {StateOf<typeof Hooks.usePresence<any>>} */
 const noMembers = { members: [], count: 0 };
 /** @type {StateOf<typeof Hooks.useHistory<any>>} */
@@ -87,6 +89,17 @@ export function useSubscription(client, filters, options = {}) {
         onError: ifRefused((error) => update({ error })),
       },
     );
+  });
+}
+
+/** @type {typeof Hooks.useLiveState} */
+export function useLiveState(client, filter, options = {}) {
+  const { maxBytes } = options;
+  const latest = useLatest(options);
+  return useLive(client, filter && [filter, maxBytes], noValues, (update, signal) => {
+    const show = (state) => update({ values: new Map(state.values), isComplete: state.isComplete, error: state.error });
+    const decode = (data, event) => (latest.current.decode ? latest.current.decode(data, event) : data);
+    client.state(filter, show, { decode, maxBytes, signal });
   });
 }
 

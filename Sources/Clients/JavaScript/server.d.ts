@@ -1,8 +1,10 @@
 import { RefusedError } from "./tidings.js";
 import type {
   Abortable,
+  Addresses,
   Client,
   ClientOptions,
+  EventsOptions,
   Filters,
   Gap,
   Member,
@@ -12,7 +14,7 @@ import type {
 } from "./tidings.js";
 
 /** Creates a client that also has the calls of a server. One is enough for a process. */
-export function connect(url: string | URL, options?: ClientOptions): ServerClient;
+export function connect(url: Addresses, options?: ClientOptions): ServerClient;
 
 /** Signs a token that says who the user is, and what it may do. It lasts 600 seconds by default. */
 export function createToken(secret: Secret, user: User, options?: TokenOptions): Promise<string>;
@@ -71,6 +73,15 @@ export interface ServerClient extends Client {
     handler: (job: Job<Data>) => unknown,
     options?: WorkOptions,
   ): Promise<void>;
+  /**
+   * Reads as a durable consumer, whose place the cluster stores. `event.ack()` acknowledges that event and all before it, and the
+   * next loop with this name begins after the last acknowledgement. Other filters than those of the first call are a `ConflictError`.
+   */
+  consume<Data = unknown>(
+    name: string,
+    filters: Filters,
+    options?: Pick<EventsOptions, "since" | "signal" | "timeout" | "onStart" | "onGap">,
+  ): AsyncGenerator<TidingsEvent<Data> & { ack(): Promise<void> }, void, undefined>;
   /** Returns the number of members that are present in a topic, and the first 1,000. */
   members<Data = unknown>(topic: string, options?: Abortable): Promise<{ count: number; members: Member<Data>[] }>;
   /**

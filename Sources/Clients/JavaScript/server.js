@@ -217,6 +217,20 @@ class ServerClient extends Client {
     super.close();
   }
 
+  async *consume(name, filters, { since, ...options } = {}) {
+    const { signal } = options;
+    const path = `v1/consumers/${encodeURIComponent(name)}`;
+    // A read with the name would begin at the last acknowledgement after each reconnect. So this one only creates it.
+    const creation = { consumer: name, topics: [filters].flat(), since, ack: "explicit", limit: 1 };
+    await this.call("POST", "v1/events", creation, "cursor", signal);
+    const { cursor } = await this.call("GET", path, {}, "cursor", signal);
+    const describe = (event, { cursor }) => ({
+      ...event,
+      ack: async () => void (await this.call("POST", `${path}/ack`, { cursor }, "cursor")),
+    });
+    yield* this.events(filters, { ...options, cursor, describe });
+  }
+
   async members(topic, { signal } = {}) {
     const { count, members } = await this.call("GET", "v1/presence", { topic, limit: MOST_MEMBERS }, "count", signal);
     return { count, members };

@@ -1,9 +1,11 @@
 /** Creates a client for the node at `url`, by default the one that served this page. It connects with the first subscription. */
-export function connect(url?: string | URL, options?: ClientOptions): Client;
+export function connect(url?: Addresses, options?: ClientOptions): Client;
 
 /** Returns whether a filter, which can contain `+` and `#`, matches a topic. */
 export function matches(filter: string, topic: string): boolean;
 
+/** With the addresses of several nodes, the client changes to the next when one fails. */
+export type Addresses = string | URL | readonly (string | URL)[];
 export type Filters = string | readonly string[];
 export type Grants = Record<string, string | null | undefined>;
 export type Transport = "websocket" | "sse" | "longpoll";
@@ -20,7 +22,7 @@ export interface ClientOptions {
   transports?: readonly Transport[];
   /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */
   member?: { id?: string; data?: unknown };
-  /** Milliseconds for which a publish or a request for history is retried; 60,000 by default. */
+  /** Milliseconds for which a publish, `get`, `add` or `history` is retried; 60,000 by default. */
   retryFor?: number;
   /** While the client is behind, all its subscriptions get only the newest message of each topic. */
   newest?: boolean;
@@ -28,21 +30,22 @@ export interface ClientOptions {
   WebSocket?: new (url: string, protocol: string) => unknown;
   onStatus?(status: Status): void;
   /** Reports refused subscriptions and rooms that have no `onError` of their own, and each failure of `token` or `grants`. */
-  onError?(error: RefusedError | UnavailableError, refused?: Subscription | Room): void;
+  onError?(error: TidingsError, refused?: Subscription | Room): void;
 }
 
 export interface Status {
-  state: "connecting" | "connected" | "waiting" | "closed";
+  /** `catching-up` while missed messages arrive, and `closed` while the client has no subscription, state or room. */
+  state: "connecting" | "catching-up" | "live" | "closed";
   transport?: Transport;
   node?: string;
   cluster?: string;
-  /** Milliseconds until the next attempt. */
+  /** After a failure, the milliseconds until the next attempt. */
   retryIn?: number;
   error?: TidingsError;
 }
 
 export class Client {
-  constructor(url?: string | URL, options?: ClientOptions);
+  constructor(url?: Addresses, options?: ClientOptions);
   readonly status: Status;
   /** Calls the handler for every message, once and in order. `Data` is your claim about the messages; nothing checks it. */
   subscribe<Data = unknown>(
@@ -50,6 +53,12 @@ export class Client {
     handler: (event: TidingsEvent<Data>, subscription: Subscription) => void,
     options?: SubscribeOptions,
   ): Subscription;
+  /** Keeps a map of the current values of a filter equal to the node's. The handler is called after each change. */
+  state<Data = unknown>(
+    filter: string,
+    handler?: (state: State<Data>, changes: StateChanges<Data>) => void,
+    options?: StateOptions<Data>,
+  ): State<Data>;
   /** Returns the same events for `for await`. The loop ends when all topics are closed. */
   events<Data = unknown>(
     filters: Filters,
@@ -64,6 +73,12 @@ export class Client {
    * order of the calls, whether or not you wait for each. Retries store no duplicates.
    */
   publish(topic: string, data?: unknown, options?: PublishOptions): Promise<Published>;
+  /** Returns the current value of a topic, if it has one, and the version to pass as `ifMatch`. */
+  get<Data = unknown>(topic: string, options?: Abortable): Promise<{ value?: TidingsEvent<Data>; version: string }>;
+  /** Publishes a message that becomes the topic's current value. With `ifMatch`, a lost race is a `ConflictError`. */
+  set(topic: string, data: unknown, options?: Omit<PublishOptions, "retain" | "stored">): Promise<Published>;
+  /** Takes the current value from a topic. */
+  clear(topic: string, options?: ClearOptions): Promise<Published>;
   /** Asks the producer of a topic to stop. */
   stop(topic: string, options?: Abortable): Promise<Published>;
   /** Watches the members of a topic. A client can watch each topic once. */
@@ -90,7 +105,7 @@ export interface Abortable {
 /** Where a subscription starts. The first option that is set applies; without any, it starts with new messages. */
 export interface Start {
   cursor?: string | null;
-  /** With `cursor`: the filters that this cursor was not made for. They start near it, and not with their whole history. */
+  /** With `cursor`: the filters that this cursor was not made for. They start with new messages. */
   added?: Filters;
   /** The current value of each topic first. */
   retained?: boolean;
@@ -130,13 +145,53 @@ export interface EventsOptions extends Omit<SubscribeOptions, "onError"> {
   timeout?: number;
 }
 
+export type AddOptions = Pick<Start, "retained" | "last" | "since"> & Abortable;
+
 export interface Subscription {
   readonly filters: readonly string[];
   /** Pass it as `cursor` to resume after the last event. It is null before the start, and among the current values. */
   readonly cursor: string | null;
-  /** Whether all topics are closed or refused. */
+  /** Whether all topics are closed or refused. One that began empty, or has used `add` or `remove`, stays open then. */
   readonly ended: boolean;
+  /**
+   * Adds a filter, whose messages go to the same handler. Resolves when the handler has got its start, with the cursor
+   * for `history({ upTo })`. If it rejects, the filter was not added, and the other filters are not affected.
+   */
+  add(filter: string, options?: AddOptions): Promise<string>;
+  /** Removes a filter at once. If its `add` is still waiting, that rejects with an `AbortError`. */
+  remove(filter: string): void;
   unsubscribe(): void;
+}
+
+export interface State<Data = unknown> {
+  readonly filter: string;
+  /** The message that is the current value, by topic. It is empty until the first load is complete. */
+  readonly values: ReadonlyMap<string, TidingsEvent<Data>>;
+  /** It is false while the values are loaded, at first and after a gap or a deletion. An outage shows in `client.status`. */
+  readonly isComplete: boolean;
+  /** Why the state has ended: a `RefusedError` or a `TooLargeError`. */
+  readonly error?: TidingsError;
+  /** Resolves when `isComplete` is true, and rejects if the state ends before. */
+  whenComplete(): Promise<this>;
+  close(): void;
+}
+
+export interface StateChanges<Data = unknown> {
+  /** The values that are new or have changed. */
+  changed: TidingsEvent<Data>[];
+  /** The topics that no longer have a valid value. */
+  removed: string[];
+  /** One error for each value that `decode` has rejected. */
+  invalid: InvalidValueError[];
+}
+
+export interface StateOptions<Data = unknown> extends Abortable {
+  /** Checks or converts the data of each value. If it throws, the topic is left out until it has another value. */
+  decode?(data: unknown, event: TidingsEvent): Data;
+  /** If the values need more memory, the state ends with a `TooLargeError`; 64 MiB by default. */
+  maxBytes?: number;
+  /** Gets the error that ends the state, each `InvalidValueError`, and failures of `token` or `grants`, which are retried. */
+  onError?(error: TidingsError, state: State<Data>): void;
 }
 
 /** What travels beside the data of a message, on every transport. */
@@ -161,7 +216,12 @@ export interface TidingsEvent<Data = unknown> extends MessageProperties {
   datacontenttype?: string;
   /** A value for JSON, a string for text, and otherwise a `Uint8Array`. */
   data: Data;
+  /** The message has set the current value of its topic. */
+  retain?: true;
+  /** The message is a current value, and was sent as a part of the start. */
   retained?: boolean;
+  /** The time to live that was left when the node sent the message, such as `"29950ms"`. */
+  ttl?: string;
 }
 
 /** Says that an earlier message of this topic was removed. `removed` is its position. */
@@ -219,13 +279,15 @@ export interface PublishOptions extends Abortable, MessageProperties {
   retain?: boolean;
   /** The idempotency key; random by default. */
   key?: string;
-  /** Publishes only if the topic's newest message has this position, or with `"0"` if it has none. */
+  /** Publishes only if the topic still has this `version` from `get`, or this newest position. `"0"` is an empty topic. */
   ifMatch?: string;
   /** Makes the message the last one of its topic. */
   close?: boolean;
   /** With `false`, the message only reaches those who are subscribed now. It is sent within a second, or dropped. */
   stored?: boolean;
 }
+
+export type ClearOptions = Pick<PublishOptions, "ifMatch" | "key" | "signal">;
 
 export interface Published {
   /** An unstored message has none. */
@@ -304,6 +366,14 @@ export class NotSentError extends TidingsError {
 export class QueueFullError extends TidingsError {
   name: "QueueFullError";
 }
+/** A filter has more current values than the client may hold. */
+export class TooLargeError extends TidingsError {
+  name: "TooLargeError";
+}
+/** `decode` has rejected the value of the topic in `topics`. `cause` is what it has thrown. */
+export class InvalidValueError extends TidingsError {
+  name: "InvalidValueError";
+}
 /** The base of the errors that a retry would cause again. */
 export class RefusedError extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
@@ -317,7 +387,7 @@ export class AddressError extends RefusedError {
 export class AuthenticationError extends RefusedError {
   name: "AuthenticationError";
 }
-/** The topic has changed since the version in `ifMatch`. */
+/** The topic has changed since the version in `ifMatch`, or the request contradicts what the cluster has. */
 export class ConflictError extends RefusedError {
   name: "ConflictError";
 }

@@ -75,6 +75,14 @@ export class QueueFullError extends TidingsError {
   name = "QueueFullError";
 }
 
+export class TooLargeError extends TidingsError {
+  name = "TooLargeError";
+}
+
+export class InvalidValueError extends TidingsError {
+  name = "InvalidValueError";
+}
+
 export class RefusedError extends TidingsError {
   name = "RefusedError";
 
@@ -116,7 +124,6 @@ const statusOfCode = {
   unauthorized: 401,
   forbidden: 403,
   "grant-refused": 403,
-  "topic-closed": 409,
   "precondition-failed": 412,
   overloaded: 429,
   "too-many-connections": 429,
@@ -129,7 +136,7 @@ const statusOfCode = {
 const errorOfStatus = {
   401: AuthenticationError,
   403: ForbiddenError,
-  409: TopicClosedError,
+  409: ConflictError,
   410: PositionGoneError,
   412: ConflictError,
 };
@@ -137,8 +144,9 @@ const errorOfStatus = {
 function errorOf(problem) {
   const status = problem.status ?? statusOfCode[problem.code] ?? 400;
   const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
+  const Refusal = problem.code === "topic-closed" ? TopicClosedError : (errorOfStatus[status] ?? InvalidRequestError);
   const error = isFinal
-    ? new (errorOfStatus[status] ?? InvalidRequestError)(problem)
+    ? new Refusal(problem)
     : new UnavailableError(problem.detail || problem.title || `status ${status}`);
   return Object.assign(error, { problem, outcome: problem.outcome }, delayOf(problem.retryAfter));
 }
@@ -151,6 +159,12 @@ function limitBeyond(timeLeft, { problem, outcome, message }) {
   const retryAfter = problem?.retryAfter;
   if (!(retryAfter * 1000 > timeLeft)) return null;
   return Object.assign(new LimitError(message), { problem, outcome, retryAfter });
+}
+
+function tooLargeError(topics, maxBytes) {
+  const limit = maxBytes % (1 << 20) === 0 ? `${maxBytes / (1 << 20)} MiB` : `${maxBytes} bytes`;
+  const error = new TooLargeError(`The values of '${topics}' need more than ${limit}. Use a narrower filter.`);
+  return Object.assign(error, { topics });
 }
 
 function copyOf(error, fields = {}) {
@@ -320,9 +334,19 @@ class Snapshot {
 
 // src/encoding.js
 
+const clearedType = "tidings.cleared";
+const defaultMaxBytes = 64 << 20;
+const eventOverhead = 512; // bytes that an event counts besides its topic and data
+const jsonType = /^application\/(.*\+)?json\b/;
+
+function sizeOf({ topic, data }) {
+  const payload = typeof data === "string" ? data.length : (data?.byteLength ?? JSON.stringify(data ?? "").length);
+  return topic.length + payload + eventOverhead;
+}
+
 function encodeMessage(topic, data, options) {
   const { type, retain, ttl, key, ifMatch, close, lease, stored, properties, responseTopic, correlationData } = options;
-  const hasPayload = data !== undefined || !(close || lease);
+  const hasPayload = data !== undefined || !(close || lease || type === clearedType);
   return {
     ...{ topic, type, retain, ttl, key, ifMatch, close, stored, properties, responseTopic },
     ...(hasPayload && encodePayload(data, options.contentType)),
@@ -333,7 +357,7 @@ function encodeMessage(topic, data, options) {
 
 function encodePayload(data, contentType) {
   const isText = typeof data === "string";
-  if (isText && !/^application\/(.*\+)?json\b/.test(contentType ?? "")) {
+  if (isText && !jsonType.test(contentType ?? "")) {
     return { data, datacontenttype: contentType ?? "text/plain; charset=utf-8" };
   }
   if (!isText && !isBytes(data)) return { data: data ?? null, datacontenttype: contentType ?? "application/json" };
@@ -362,8 +386,67 @@ function decodeGap(gap) {
   return gap;
 }
 
-function decodePage({ gap, events, cursor, origins, closed }) {
-  return { gap: gap && decodeGap(gap), events: events.map(decodeEvent), cursor: decodeCursor(cursor), origins, closed };
+function decodePage({ gap, events, cursor, origins, closed, live }) {
+  const isNotice = ({ type, topic }) => topic === undefined && type?.startsWith("tidings.");
+  return {
+    gap: gap && decodeGap(gap),
+    stale: events.flatMap((event) => (isNotice(event) && event.type === "tidings.stale" ? event.topics : [])),
+    events: events.filter((event) => !isNotice(event)).map(decodeEvent),
+    cursor: decodeCursor(cursor),
+    ...{ origins, closed, live },
+  };
+}
+
+function decodeValue(topic, headers, bytes) {
+  const escaped = (name) => (headers.has(name) ? decodeURIComponent(headers.get(name)) : undefined);
+  const contentType = headers.get("Content-Type") ?? undefined;
+  const modified = headers.get("Last-Modified");
+  const correlation = headers.get("Tidings-Correlation-Data");
+  const fields = {
+    topic,
+    position: headers.get("Tidings-Position"),
+    time: modified && new Date(modified).toISOString(),
+    type: headers.has("Tidings-Event") ? textOrBytes(bytesOf(headers.get("Tidings-Event"))) : undefined,
+    sender: escaped("Tidings-Sender"),
+    datacontenttype: contentType,
+    properties: headers.has("Tidings-Properties") ? decodeProperties(headers.get("Tidings-Properties")) : undefined,
+    responseTopic: escaped("Tidings-Response-Topic"),
+    correlationData:
+      correlation &&
+      textOrBytes(bytesOf(correlation.replace(/%(\w\w)/g, (_, hex) => String.fromCharCode(Number(`0x${hex}`))))),
+    retain: true,
+    ttl: headers.get("Tidings-TTL"),
+  };
+  const given = Object.entries(fields).filter(([, value]) => value !== undefined && value !== null);
+  return { ...Object.fromEntries(given), data: decodePayload(bytes, contentType) };
+}
+
+function decodeProperties(header) {
+  const values = new Map();
+  for (const pair of header.split("&")) {
+    const [name, value = ""] = pair.split("=").map((text) => decodeURIComponent(text.replace(/\+/g, " ")));
+    values.set(name, values.has(name) ? [values.get(name), value].flat() : value);
+  }
+  return Object.fromEntries(values);
+}
+
+function decodePayload(bytes, contentType = "") {
+  const text = textOrBytes(bytes);
+  if (typeof text !== "string" || !jsonType.test(contentType)) return text;
+  try {
+    return JSON.parse(text);
+  } catch {
+    return text;
+  }
+}
+
+function textOrBytes(bytes) {
+  try {
+    if (!globalThis.TextDecoder) return decodeURIComponent(toHex(bytes, "%"));
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes);
+  } catch {
+    return bytes;
+  }
 }
 
 function claimsOf(token) {
@@ -384,7 +467,11 @@ function isBytes(value) {
 }
 
 function fromBase64(text) {
-  return Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
+  return bytesOf(atob(text));
+}
+
+function bytesOf(characters) {
+  return Uint8Array.from(characters, (character) => character.charCodeAt(0));
 }
 
 function toBase64(value) {
@@ -469,7 +556,11 @@ class Scope {
 
 function reasonOf(signal) {
   const reason = abortReasons.get(signal) ?? signal.reason;
-  return reason ?? Object.assign(new Error("The operation was aborted."), { name: "AbortError" });
+  return reason ?? abortError("The operation was aborted.");
+}
+
+function abortError(message) {
+  return Object.assign(new Error(message), { name: "AbortError" });
 }
 
 function throwIfAborted(signal) {
@@ -588,7 +679,6 @@ const defaultRetryFor = 60_000;
 const probeTimeout = 1_500;
 const requestTimeout = 28_000; // for one attempt
 const longestURL = 1_800; // characters; longer requests use POST
-const maximumGrantsInHeader = 8;
 const connectionsPerHost = 6; // that a browser keeps
 const secondProbeDelay = 300;
 const eventStreamType = "text/event-stream";
@@ -596,6 +686,7 @@ const eventsPerPoll = 1_000_000; // so that only its size of 1 MiB ends a page
 
 class HTTP {
   hasReachedNode = false;
+  #origins;
   #options;
   #token;
   #grants;
@@ -603,30 +694,33 @@ class HTTP {
   #probe = null;
   #attempts = new Set(); // the scopes of the requests that are under way, and will be repeated if they fail
 
-  constructor(origin, options, token, grants) {
-    this.origin = origin;
+  constructor(origins, options, token, grants) {
+    this.#origins = origins;
+    this.origin = origins[0];
     this.#options = options;
     this.#token = token;
     this.#grants = grants;
   }
 
-  get commonParameters() {
-    return this.#options.newest ? { newest: true } : {};
+  failOver(failed) {
+    if (this.origin === failed) this.origin = this.#origins[(this.#origins.indexOf(failed) + 1) % this.#origins.length];
   }
 
   async poll(filters, parameters, options) {
     const limit = parameters.last === undefined ? eventsPerPoll : undefined;
     const response = await this.#requestEvents(filters, { limit, ...parameters }, "application/json", options);
+    if (response.json?.refused?.length > 0) return { refused: response.json.refused };
     const isEmpty = response.status === 204;
     const cursor = response.headers.get("Tidings-Cursor") ?? parameters.cursor;
-    const page = isEmpty ? { events: [], cursor } : this.#read(response, "cursor");
+    const page = isEmpty ? { events: [], cursor, live: true } : this.#read(response, "cursor");
     return decoded(() => decodePage(page));
   }
 
-  async openEventStream(filters, parameters, options) {
-    const accept = options.catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
-    const response = await this.#requestEvents(filters, parameters, accept, options);
-    return response.status === 204 ? null : this.streamOf(response);
+  async openEventStream(filters, parameters, { signal, catchesUp }) {
+    const accept = catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
+    const response = await this.#requestEvents(filters, parameters, accept, { signal });
+    if (response.json?.refused) return { refused: response.json.refused };
+    return response.status === 204 ? {} : { body: this.streamOf(response) };
   }
 
   streamOf({ headers, body }) {
@@ -635,8 +729,24 @@ class HTTP {
     return body;
   }
 
-  members(topic, signal) {
-    return this.call("GET", "v1/presence", { limit: 1000, topic }, "count", signal);
+  async members(topic, signal) {
+    const request = { method: "GET", path: `v1/presence?${queryOf({ limit: 1000, topic })}`, signal };
+    return this.#read(await this.send(request, { topics: [topic], keepsGrants: true }), "count");
+  }
+
+  async currentValue(topic, signal) {
+    const request = { method: "GET", path: `v1/topics/${encodeURIComponent(topic)}`, readsValue: true, signal };
+    const { ok, headers, bytes } = await this.send(request, { topics: [topic] });
+    if (!headers.has("Tidings-Head")) throw this.#notANode();
+    this.hasReachedNode = true;
+    if (headers.has("Tidings-Behind")) throw new UnavailableError(`The node may lack the newest value of '${topic}'.`);
+    const value = ok ? decoded(() => decodeValue(topic, headers, bytes)) : undefined;
+    return { value, version: headers.get("Tidings-Head") };
+  }
+
+  async keepAlive(stream, grants, signal) {
+    const json = { stream, ...(grants.length > 0 && { grants }) };
+    await this.send({ method: "POST", path: "v1/alive", json, signal }, { mayBeMissing: true });
   }
 
   async publish(events, token, grants, signal) {
@@ -647,7 +757,7 @@ class HTTP {
 
   async call(method, path, parameters, field, signal) {
     const request = method === "POST" ? { path, json: parameters } : { path: `${path}?${queryOf(parameters)}` };
-    const topics = method === "GET" ? [parameters.topic] : [];
+    const topics = method === "GET" && parameters.topic !== undefined ? [parameters.topic] : (parameters.topics ?? []);
     const response = await this.send({ method, ...request, signal }, { topics, mayBeMissing: !field });
     if (!field && response.status === 204) return {};
     return { ...this.#read(response, field), isBehind: response.headers.has("Tidings-Behind") };
@@ -658,12 +768,14 @@ class HTTP {
     const late = () => new Error("no response in time");
     for (let attempt = 0; ; attempt += 1) {
       throwIfAborted(signal);
+      const { origin } = this;
       try {
         const work = (workSignal) => this.attempt(request, workSignal);
         return await withTimeout(work, { timeout: requestTimeout, late, signal });
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
+        if (error instanceof UnavailableError) this.failOver(origin);
         const limit = limitBeyond(deadline - Date.now(), error);
         if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
         await pause(error.delay ?? backoff(attempt), signal);
@@ -692,12 +804,12 @@ class HTTP {
   async send(request, { topics = [], keepsGrants = false, mayBeMissing = false } = {}) {
     const { signal } = request;
     const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics), mayBeMissing);
-    await abortable(this.#grants.require(topics), signal);
+    if (!keepsGrants) await abortable(this.#grants.require(topics), signal);
     const token = await abortable(this.#token.get(), signal);
     try {
       return await attempt(token);
     } catch (error) {
-      if (!isAboutAccess(error)) throw error;
+      if (!isAboutAccess(error) || (keepsGrants && (error.problem.refused || error.problem.topics))) throw error;
       const renewed = await abortable(this.#token.replace(token), signal);
       const refused = error.problem.topics ?? topics;
       const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused), signal));
@@ -713,16 +825,21 @@ class HTTP {
     }
   }
 
-  #requestEvents(filters, ownParameters, accept, { signal, keepsGrants = false }) {
-    const parameters = { ...ownParameters, ...this.commonParameters };
+  async #requestEvents(filters, parameters, accept, { signal, keepsGrants = parameters.skipRefused }) {
     const topics = [...filters, ...(parameters.presence ?? []), ...(parameters.enter ?? [])];
     const path = `v1/events?${queryOf({ topic: filters, ...parameters, memberData: JSON.stringify(parameters.memberData) })}`;
-    const hasManyGrants = this.#grants.areUsed && topics.length > maximumGrantsInHeader;
+    const mayHaveGrants = this.#grants.areUsed;
     const request =
-      hasManyGrants || this.origin.length + path.length >= longestURL
-        ? { method: "POST", path: "v1/events", json: { topics: filters, ...parameters } }
+      mayHaveGrants || this.origin.length + path.length >= longestURL
+        ? { method: "POST", path: "v1/events", json: { ...(filters.length > 0 && { topics: filters }), ...parameters } }
         : { method: "GET", path };
-    return this.send({ ...request, accept, signal }, { topics, keepsGrants });
+    try {
+      return await this.send({ ...request, accept, signal }, { topics, keepsGrants });
+    } catch (error) {
+      if (!error.problem?.refused?.length) throw error;
+      this.hasReachedNode = true;
+      return { json: error.problem };
+    }
   }
 
   async #sendOnce({ path, json = null, accept = null, signal, ...init }, token, grants, mayBeMissing) {
@@ -742,7 +859,7 @@ class HTTP {
       if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
       throw this.#wrongAddress(`has an untrusted TLS certificate (${error.cause.code})`);
     });
-    if (response.ok) return response;
+    if (response.ok || (response.status === 404 && response.headers.has("Tidings-Head"))) return response;
     const problem = { status: response.status, ...(response.json ?? { title: response.statusText }) };
     if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
       throw this.#notANode(response.status);
@@ -792,13 +909,14 @@ function queryOf(parameters) {
     .join("&");
 }
 
-function exchange(url, { signal, ...init }) {
+function exchange(url, { signal, readsValue = false, ...init }) {
   const controller = new AbortController();
   const detach = onAbort(signal, () => controller.abort());
   const read = async () => {
     const response = await fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
     if (signal.aborted) return response.body?.cancel();
     const { ok, status, statusText, headers } = response;
+    if (ok && readsValue) return { ok, status, headers, bytes: new Uint8Array(await response.arrayBuffer()) };
     if (ok && headers.get("Content-Type")?.startsWith(eventStreamType))
       return { ok, status, headers, body: response.body };
     return { ok, status, statusText, headers, json: jsonOrNull(await response.text()) };
@@ -817,6 +935,834 @@ function jsonOrNull(text) {
   } catch {
     return null;
   }
+}
+
+// src/core/reader.js
+
+const closedType = "tidings.closed";
+
+const maximumWaitingEvents = 1_000;
+
+const noNotes = { text: "", filters: [] };
+
+class Reader {
+  cursor = null;
+  notes = noNotes;
+  isAtGap = false;
+  isStopped = false;
+  hasEnded = false;
+  #output;
+  #exactFilters; // which can be thousands
+  #wildcardFilters;
+  #lastShard = 0; // of the start; a higher one may have begun after it
+  #lastPosition = null; // of the last message, until a notice about it follows
+  #joining = null; // `{target, events, hasEnded}`
+  #cursorInFirstPage = () => null;
+
+  constructor(filters, start, output, { keepsState = false } = {}) {
+    this.keepsState = keepsState;
+    this.filters = filters;
+    this.start = start;
+    this.#output = output;
+    this.#exactFilters = new Set(filters.filter((filter) => !hasWildcard(filter)));
+    this.#wildcardFilters = filters.filter(hasWildcard);
+  }
+
+  get beginsNow() {
+    return !this.cursor && Object.keys(this.start).length === 0;
+  }
+
+  get reached() {
+    return this.cursor ?? this.#cursorInFirstPage();
+  }
+
+  notesFor(filters) {
+    const noted = new Set(this.notes.filters);
+    return filters.every((filter) => noted.has(filter)) ? this.notes.text : "";
+  }
+
+  acceptFirstPage(page) {
+    const cursorAfter = isAmongCurrentValues(page.cursor) ? () => null : cursorsWithin(page);
+    for (const [index, event] of page.events.entries()) {
+      if (this.isStopped) return;
+      this.#cursorInFirstPage = () => cursorAfter(index);
+      this.accept(event, null);
+    }
+  }
+
+  begin(cursor, origins, children) {
+    if (this.isStopped) return;
+    this.cursor = new Cursor(cursor);
+    this.#cursorInFirstPage = () => null; // It holds the whole page.
+    this.notes = noNotes;
+    this.#lastShard = Math.max(...this.cursor.places.keys(), ...Object.keys(origins).map(Number));
+    for (const shard of children) this.addShard(shard);
+    this.#output.onStart();
+    this.#output.onMove();
+  }
+
+  addShard(shard) {
+    if (shard <= this.#lastShard) return;
+    for (const cursor of [this.cursor, this.#joining?.target]) {
+      if (cursor && !cursor.places.has(shard)) cursor.places.set(shard, 0n);
+    }
+  }
+
+  accept(event, position) {
+    if (this.isStopped) return;
+    if (position && this.cursor) {
+      const isNotice = event.type === closedType && this.#lastPosition === event.position;
+      if (this.cursor.has(...position) && !isNotice) return;
+      this.cursor.advance(...position);
+      this.#lastPosition = event.type === closedType ? null : event.position;
+      this.#output.onMove();
+    }
+    if (this.wants(event.topic)) this.#output.onEvent(event);
+  }
+
+  advance(places, notes) {
+    if (this.isStopped) return;
+    for (const [shard, offset] of places) this.cursor.advance(shard, offset);
+    this.notes = notes;
+    this.#output.onMove();
+  }
+
+  rewind(places) {
+    for (const [shard, offset] of places) {
+      if (!(this.cursor.places.get(shard) > offset)) continue;
+      this.cursor.places.set(shard, offset);
+      this.notes = noNotes;
+      this.#output.onMove();
+    }
+  }
+
+  reportGap(gap) {
+    if (!this.isStopped) this.#output.onGap(gap);
+  }
+
+  reportStale(filters) {
+    if (this.keepsState && !this.isStopped && this.filters.some((each) => filters.includes(each))) {
+      this.#output.onStale();
+    }
+  }
+
+  reportLive() {
+    if (!this.isStopped) this.#output.onLive();
+  }
+
+  end() {
+    if (!this.isStopped) this.#output.onEnd();
+  }
+
+  wants(topic) {
+    return this.#exactFilters.has(topic) || this.#wildcardFilters.some((filter) => matches(filter, topic));
+  }
+
+
+  get isJoining() {
+    return this.#joining !== null;
+  }
+
+  get isFollowing() {
+    return this.cursor !== null && !this.isJoining;
+  }
+
+  get isBehindStream() {
+    return [...this.#joining.target.places].some(([shard, offset]) => !this.cursor.has(shard, offset));
+  }
+
+  startJoining() {
+    this.#joining = { target: null, events: [], hasEnded: false };
+  }
+
+  joinAt(cursor) {
+    this.#joining.target = new Cursor(cursor);
+  }
+
+  receive(event, position) {
+    if (this.isFollowing) return this.accept(event, position);
+    if (!this.#joining?.target || !this.wants(event.topic)) return;
+    const { target, events } = this.#joining;
+    if (events.length >= maximumWaitingEvents) {
+      for (const [, dropped] of events.splice(0)) if (dropped) target.advance(...dropped);
+    }
+    events.push([event, position]);
+  }
+
+  receiveEnd() {
+    if (this.isJoining) this.#joining.hasEnded = true;
+    else this.end();
+  }
+
+  finishJoining() {
+    const { events, hasEnded } = this.#joining;
+    this.#joining = null;
+    for (const [event, position] of events) this.accept(event, position);
+    if (hasEnded) this.end();
+  }
+
+  cancelJoining() {
+    this.#joining = null;
+  }
+}
+
+// src/branch.js
+
+class Stay {
+  branch = null;
+  began = null;
+  stoppedAt = null;
+  firstCluster = null;
+  isPending = false;
+  outcome = null;
+  isClosed = false;
+  isRemoved = false;
+  refusals = 0;
+  hasNewCredentials = false;
+  #wait = null;
+
+  constructor(subscription, filter, start) {
+    this.subscription = subscription;
+    this.filter = filter;
+    this.start = start;
+  }
+
+  beginWait() {
+    this.endWait();
+    this.#wait = new Scope();
+    return this.#wait.signal;
+  }
+
+  endWait() {
+    this.#wait?.end();
+    this.#wait = null;
+  }
+
+  hasPassed(cluster, [shard, offset]) {
+    const reached = this.branch?.reader.cursor ?? this.stoppedAt;
+    if (!this.began || reached?.cluster !== cluster) return false;
+    const first = this.began.cluster === cluster ? (this.began.places.get(shard) ?? 0n) : 0n;
+    return first < offset && offset <= reached.places.get(shard);
+  }
+}
+
+class Branch {
+  #subscription;
+  #start;
+  #snapshot;
+  #held = null; // `{actions, bytes}`. An added filter gets its start whole, or not at all.
+
+  constructor(stays) {
+    const [{ subscription, start }] = stays;
+    this.stays = stays;
+    this.#subscription = subscription;
+    this.#start = start;
+    this.#snapshot = Snapshot.of(start.cursor);
+    if (stays.some((stay) => stay.isPending)) this.#held = { actions: [], bytes: 0 };
+    this.reader = new Reader(
+      stays.map(({ filter }) => filter),
+      start,
+      {
+        onStart: () => this.#finishStart(),
+        onEvent: (event) => this.#receive(event),
+        onGap: (gap) => this.#whenStarted(() => subscription.receiveGap(gap, this)),
+        onStale: () => subscription.options.onStale(),
+        onLive: () => subscription.noteLive(this),
+        onEnd: () => subscription.closeTopics(this),
+        onMove: () => subscription.planSave(),
+      },
+      { keepsState: subscription.keepsState },
+    );
+    for (const stay of stays) stay.branch = this;
+  }
+
+  get remaining() {
+    return this.stays.filter((stay) => stay.branch === this);
+  }
+
+  get cursor() {
+    const { reached } = this.reader;
+    if (reached) return `${reached}${this.#snapshot?.text ?? ""}`;
+    return resumableCursor(this.#start);
+  }
+
+  dissolve() {
+    const { reader, remaining } = this;
+    const reached = reader.reached && { cursor: this.cursor + reader.notesFor(reader.filters) };
+    for (const stay of remaining) {
+      stay.branch = null;
+      stay.start = this.#held ? this.#start : (reached ?? reader.start);
+      stay.stoppedAt = reader.cursor ?? stay.stoppedAt;
+    }
+    return remaining;
+  }
+
+  #receive(event) {
+    if (this.#snapshot?.has(event)) return;
+    if (!this.#held) return this.#subscription.receive(event, this);
+    this.#held.bytes += sizeOf(event);
+    this.#held.actions.push(() => this.#subscription.receive(event, this));
+    if (this.#held.bytes <= defaultMaxBytes) return;
+    const error = tooLargeError(this.reader.filters, defaultMaxBytes);
+    for (const stay of this.remaining) this.#subscription.drop(stay, error);
+  }
+
+  #whenStarted(action) {
+    if (this.#held) this.#held.actions.push(action);
+    else action();
+  }
+
+  #finishStart() {
+    const { cursor } = this.reader;
+    const actions = this.#held?.actions ?? [];
+    this.#held = null;
+    for (const action of actions) action();
+    for (const stay of this.remaining) {
+      if (!stay.began && !this.#start.cursor) stay.firstCluster = cursor.cluster;
+      stay.began ??= new Cursor(String(cursor));
+      stay.hasNewCredentials = false;
+    }
+    this.#subscription.noteStart(this.remaining, this.cursor);
+  }
+}
+
+function resumableCursor({ cursor }) {
+  return cursor && !isAmongCurrentValues(cursor) ? cursor : null;
+}
+
+// src/core/dispatcher.js
+
+function itemsOfPage({ gap, stale = [], events, cursor, closed, live }) {
+  return [
+    ...(gap ? [{ op: "gap", gap }] : []),
+    ...(stale.length > 0 ? [{ op: "stale", topics: stale }] : []),
+    ...events.map((event) => ({ op: "event", event })),
+    { op: "cursor", cursor },
+    ...(live ? [{ op: "live" }] : []),
+    ...(closed ? [{ op: "closed" }] : []),
+  ];
+}
+
+class Dispatcher {
+  readers = new Set();
+  cluster = null;
+  #startShards = new Set(); // those in the cursors with which readers have started
+  #children = new Set(); // the shards that splits have created
+  #restart;
+
+  constructor(restart) {
+    this.#restart = restart;
+  }
+
+  add(reader) {
+    this.readers.add(reader);
+  }
+
+  remove(reader) {
+    reader.isStopped = true;
+    this.readers.delete(reader);
+  }
+
+  requestFor(readers) {
+    const filters = filtersOf(readers);
+    if (readers.length === 0) return { filters };
+    const notes = readers.every((reader) => reader.notes === readers[0].notes) ? readers[0].notesFor(filters) : "";
+    return { filters, cursor: `${Cursor.smallest(readers.map((reader) => reader.cursor))}${notes}` };
+  }
+
+  receive(item, readers, filters = []) {
+    switch (item.op) {
+      case "event": {
+        const position = this.#positionOf(item.event);
+        const receivers = [];
+        for (const reader of readers) {
+          if (reader.wants(item.event.topic)) receivers.push(reader);
+          else reader.receive(item.event, position);
+        }
+        for (const reader of receivers) reader.receive(item.event, position);
+        break;
+      }
+      case "stale":
+        for (const reader of [...readers]) {
+          reader.isAtGap ||= reader.isFollowing;
+          reader.reportStale(item.topics);
+        }
+        break;
+      case "gap":
+        this.#receiveGap(item.gap, [...readers]);
+        break;
+      case "cursor": {
+        const following = [...readers].filter((reader) => reader.isFollowing);
+        this.#advance(following, item.cursor, filters);
+        break;
+      }
+      case "closed":
+        for (const reader of [...readers]) reader.receiveEnd();
+        break;
+    }
+  }
+
+  receivePage(page, reader) {
+    this.#noteCluster(page.cursor);
+    if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
+    if (page.gap) reader.reportGap(page.gap);
+    reader.reportStale(page.stale ?? []);
+    if (reader.cursor) for (const event of page.events) reader.accept(event, this.#positionOf(event));
+    else reader.acceptFirstPage(page);
+    if (isAmongCurrentValues(page.cursor)) {
+      reader.start = { cursor: page.cursor };
+      return;
+    }
+    this.confirm(page, reader.cursor ? [] : [reader]);
+    this.#advance([reader], page.cursor, reader.filters);
+    if (page.live) reader.reportLive();
+    if (page.closed) reader.end();
+  }
+
+  confirm({ cursor, origins = {} }, readers) {
+    this.#noteCluster(cursor);
+    for (const shard of Object.keys(origins)) this.#addChild(Number(shard));
+    for (const shard of new Cursor(cursor).places.keys()) this.#startShards.add(shard);
+    for (const reader of readers) reader.begin(cursor, origins, this.#children);
+  }
+
+  #advance(readers, cursor, filters) {
+    const { places } = new Cursor(cursor);
+    for (const shard of places.keys()) this.#noteShard(shard);
+    const notes = { text: notesOf(cursor), filters };
+    for (const reader of readers) reader.advance(places, notes);
+  }
+
+  #receiveGap(gap, readers) {
+    this.#noteCluster(gap.to);
+    const started = readers.filter((reader) => reader.cursor && !reader.isStopped);
+    const following = started.filter((reader) => reader.isFollowing);
+    this.#returnToLog(gap, following);
+    for (const reader of following) reader.isAtGap = true;
+    for (const reader of withAnyFilter(started, gap.topics)) reader.reportGap(gap);
+  }
+
+  #returnToLog(gap, readers) {
+    const from = new Cursor(gap.from);
+    const shortened = [...new Cursor(gap.to).places].filter(([shard, offset]) => from.places.get(shard) > offset);
+    for (const reader of readers) reader.rewind(shortened);
+  }
+
+  #noteCluster(cursor) {
+    const cluster = cursor.split("~")[1];
+    if (cluster === this.cluster) return;
+    this.cluster = cluster;
+    for (const reader of [...this.readers]) if (reader.cursor) this.#restart(reader);
+  }
+
+  #positionOf(event) {
+    if (event.stored === false) return null;
+    const position = parsePosition(event.position);
+    this.#noteShard(position[0]);
+    return position;
+  }
+
+  #noteShard(shard) {
+    if (!this.#startShards.has(shard)) this.#addChild(shard);
+  }
+
+  #addChild(shard) {
+    if (this.#children.has(shard)) return;
+    this.#children.add(shard);
+    for (const reader of this.readers) reader.addShard(shard);
+  }
+}
+
+// src/room.js
+
+class Room {
+  members = new Map();
+  count = 0;
+  revision = 0;
+  isSetAside = false;
+  refusals = 0;
+  hasNewCredentials = false;
+  lifetime = new Scope();
+  #registry;
+  #isPartial = false;
+  #hasReported = false;
+
+  constructor(registry, topic, handler, options) {
+    this.#registry = registry;
+    this.topic = topic;
+    this.filters = [topic];
+    this.handler = handler;
+    this.options = options;
+    this.isEntered = options.enter ?? false;
+  }
+
+  enter() {
+    this.isEntered = true;
+    this.#registry.reviseRoom(this);
+  }
+
+  leave() {
+    this.isEntered = false;
+    this.#registry.reviseRoom(this);
+  }
+
+  close() {
+    this.#registry.removeRoom(this);
+  }
+
+  apply({ count, members, partial, truncated, joined = members, left = [] }) {
+    if (members && !partial) {
+      const listed = new Set(members.map(({ id }) => id));
+      const missing = [...this.members.values()].filter(({ id }) => !listed.has(id));
+      for (const { id } of missing) this.members.delete(id);
+      left = missing.filter(({ id }) => !truncated || id < members.at(-1).id);
+    }
+    const changed = joined.filter((member) => !this.#knows(member));
+    for (const { id } of left) this.members.delete(id);
+    for (const member of changed) this.members.set(member.id, member);
+    if (members) this.#isPartial = partial;
+    const countBefore = this.count;
+    this.count = this.#isPartial ? Math.max(count, this.members.size) : count;
+    if (this.#hasReported && this.count === countBefore && changed.length + left.length === 0) return;
+    this.#hasReported = true;
+    callHandler(this.handler, this, { joined: changed, left });
+  }
+
+  #knows({ id, data }) {
+    return this.members.has(id) && JSON.stringify(this.members.get(id).data) === JSON.stringify(data);
+  }
+}
+
+// src/registry.js
+
+const maxGrantWait = 1_000;
+const maxSuspectsPerRequest = 15; // A node gives up at 16 bad grants, and does not say which they are.
+const refusalsWithoutPause = 2; // One is for new credentials, and the next is final.
+
+class Registry {
+  subscriptions = new Set();
+  rooms = new Map();
+  dispatcher = new Dispatcher((reader) => this.#restart(this.#branches.get(reader)));
+  #options;
+  #http;
+  #token;
+  #grants;
+  #listener;
+  #branches = new WeakMap(); // by reader
+  #added = new Set(); // the stays that were added in this tick
+  #awaitingGrants = new Set(); // stays
+  #readyToStart = new Set(); // stays
+  #startTimer;
+
+  constructor({ options, http, token, grants }, listener) {
+    this.#options = options;
+    this.#http = http;
+    this.#token = token;
+    this.#grants = grants;
+    this.#listener = listener;
+  }
+
+  get isEmpty() {
+    return this.rooms.size === 0 && [...this.subscriptions].every(({ stays }) => stays.size === 0);
+  }
+
+  get idleState() {
+    const subscriptions = [...this.subscriptions];
+    const waits = ({ startedStays }) => startedStays.some(({ isClosed }) => !isClosed);
+    if (subscriptions.some(({ isPaused }) => isPaused)) return "catching-up";
+    if (this.rooms.size > 0 || subscriptions.some(waits)) return "connecting";
+    return subscriptions.length > 0 ? "live" : "closed";
+  }
+
+  get readers() {
+    return [...this.dispatcher.readers];
+  }
+
+  get readyRooms() {
+    return [...this.rooms.values()].filter((room) => !room.isSetAside);
+  }
+
+  get interests() {
+    return [...this.readers, ...this.readyRooms];
+  }
+
+  get filters() {
+    return [...[...this.subscriptions].flatMap(({ stays }) => [...stays.keys()]), ...this.rooms.keys()];
+  }
+
+  get isPresent() {
+    return [...this.rooms.values()].some((room) => room.isEntered);
+  }
+
+  get retryFor() {
+    return this.#options.retryFor ?? defaultRetryFor;
+  }
+
+  clear() {
+    for (const subscription of this.subscriptions) this.removeSubscription(subscription);
+    for (const room of this.rooms.values()) this.removeRoom(room);
+  }
+
+
+  addSubscription(subscription) {
+    this.subscriptions.add(subscription);
+    closeOnAbort(subscription, () => subscription.unsubscribe());
+    if (subscription.options.load && subscription.stays.size > 0) this.reload(subscription);
+    else this.#admit([...subscription.stays.values()]);
+    this.#listener.onChange();
+  }
+
+  removeSubscription(subscription) {
+    if (!this.subscriptions.delete(subscription)) return;
+    subscription.lifetime.end();
+    this.#suspend([...subscription.stays.values()]);
+  }
+
+  addStay(stay) {
+    if (this.#added.size === 0) queueMicrotask(() => this.#admit(drain(this.#added)));
+    this.#added.add(stay);
+    onAbort(stay.beginWait(), () => this.#added.delete(stay));
+  }
+
+  removeStay(stay) {
+    const { branch } = stay;
+    stay.endWait();
+    stay.branch = null;
+    if (branch?.remaining.length === 0) this.#dissolve(branch);
+    else if (branch) queueMicrotask(() => this.#restart(branch));
+    this.#listener.onChange();
+  }
+
+  endBranch(branch) {
+    branch.reader.hasEnded ||= !branch.reader.isStopped;
+    this.#dissolve(branch);
+  }
+
+  async reload(subscription) {
+    const stays = subscription.startedStays;
+    this.#suspend(stays);
+    const poll = (signal) => this.#http.poll(subscription.filters, {}, { signal });
+    const cursor = await subscription.load(async (signal) => (await this.#http.retry(poll, signal)).cursor);
+    if (!cursor) return;
+    const kept = stays.filter((stay) => subscription.stays.get(stay.filter) === stay);
+    const start = { cursor };
+    for (const stay of kept) Object.assign(stay, { start, began: null, stoppedAt: null, firstCluster: null });
+    this.#admit(kept);
+  }
+
+  pause(subscription) {
+    subscription.isPaused = true;
+    this.#suspend(subscription.startedStays);
+  }
+
+  resume(subscription) {
+    subscription.isPaused = false;
+    this.#admit(subscription.startedStays.filter(({ isClosed, branch }) => !isClosed && !branch));
+  }
+
+  #suspend(stays) {
+    for (const stay of stays) {
+      stay.endWait();
+      if (stay.branch) this.#dissolve(stay.branch);
+    }
+    this.#listener.onChange();
+  }
+
+  #dissolve(branch) {
+    if (branch.reader.isStopped) return [];
+    this.dispatcher.remove(branch.reader);
+    this.#listener.onChange();
+    return branch.dissolve();
+  }
+
+  #restart(branch) {
+    this.#start(this.#dissolve(branch));
+  }
+
+  #admit(stays) {
+    const missing = new Set(this.#grants.missing(stays.map(({ filter }) => filter)));
+    const isReady = ({ filter }) => !missing.has(filter);
+    for (const stay of stays) {
+      if (!isReady(stay)) this.#startAfter(stay, (signal) => this.#grants.obtain([stay.filter], signal));
+    }
+    this.#start(stays.filter(isReady));
+  }
+
+  async #startAfter(stay, wait) {
+    const signal = stay.beginWait();
+    this.#awaitingGrants.add(stay);
+    onAbort(signal, () => {
+      this.#awaitingGrants.delete(stay);
+      this.#readyToStart.delete(stay);
+    });
+    await wait(signal);
+    if (signal.aborted) return;
+    this.#awaitingGrants.delete(stay);
+    this.#readyToStart.add(stay);
+    const startAll = () => {
+      clearTimeout(this.#startTimer);
+      this.#startTimer = undefined;
+      this.#start(drain(this.#readyToStart));
+    };
+    if (this.#awaitingGrants.size === 0) startAll();
+    else this.#startTimer ??= setTimeout(startAll, this.#listener.areStartsCheap() ? 0 : maxGrantWait);
+  }
+
+  #start(stays) {
+    const groups = new Map(); // by subscription, and then by start
+    let suspects = 0;
+    for (const stay of stays) {
+      stay.endWait();
+      const suspectGroup = stay.refusals >= refusalsWithoutPause && Math.floor(suspects++ / maxSuspectsPerRequest);
+      const key = JSON.stringify([stay.start, stay.isPending, suspectGroup]);
+      if (!groups.has(stay.subscription)) groups.set(stay.subscription, new Map());
+      const byStart = groups.get(stay.subscription);
+      if (!byStart.has(key)) byStart.set(key, []);
+      byStart.get(key).push(stay);
+    }
+    for (const group of [...groups.values()].flatMap((byStart) => [...byStart.values()])) {
+      const branch = new Branch(group);
+      this.#branches.set(branch.reader, branch);
+      this.dispatcher.add(branch.reader);
+      this.#listener.onChange();
+    }
+  }
+
+
+  addRoom(room) {
+    if (this.rooms.has(room.topic)) throw new TypeError(`the presence of '${room.topic}' is already watched`);
+    this.rooms.set(room.topic, room);
+    closeOnAbort(room, () => room.close());
+    if (this.#grants.missing(room.filters).length === 0) this.reviseRoom(room);
+    else this.#admitRoomAfter(room, (signal) => this.#grants.obtain(room.filters, signal));
+  }
+
+  reviseRoom(room) {
+    room.revision += 1;
+    if (!room.lifetime.hasEnded) this.#listener.onChange();
+  }
+
+  removeRoom(room) {
+    if (this.rooms.get(room.topic) !== room) return;
+    this.rooms.delete(room.topic);
+    room.lifetime.end();
+    this.#listener.onChange();
+  }
+
+  receivePresence(message) {
+    const room = this.rooms.get(message.topic);
+    if (!room || room.isSetAside || message.events === false) return;
+    if (message.code) return this.refuseWhole(room, errorOf(message));
+    Object.assign(room, { refusals: 0, hasNewCredentials: false });
+    room.apply(message);
+  }
+
+  async #admitRoomAfter(room, wait) {
+    room.isSetAside = true;
+    this.#listener.onChange();
+    await wait(room.lifetime.signal);
+    room.isSetAside = false;
+    this.reviseRoom(room);
+  }
+
+
+  refuse(interests, refusals) {
+    const errors = new Map(refusals.map((problem) => [problem.topic, errorOf(problem)]));
+    const affected = withAnyFilter(interests, errors.keys());
+    for (const interest of affected) {
+      if (interest instanceof Room) this.#refuseRoom(interest, errors.get(interest.topic));
+      else this.#refuseStays(this.#branches.get(interest), errors);
+    }
+    return affected.length > 0;
+  }
+
+  revoke(interests, topics) {
+    this.refuse(
+      interests,
+      topics.map((topic) => ({ topic, status: 403, isRevocation: true })),
+    );
+  }
+
+  refuseWhole(interest, error) {
+    if (interest instanceof Room) return this.#endRoom(interest, error);
+    const stays = this.#dissolve(this.#branches.get(interest));
+    stays[0]?.subscription.lose(new Map(stays.map((stay) => [stay, error])));
+  }
+
+  lateError(filter) {
+    const cause = this.#listener.lastError();
+    const reason = cause?.message ?? "The node, or the function 'grants', has not answered.";
+    return new UnavailableError(`Could not add '${filter}' within ${this.retryFor / 1000} s. ${reason}`, { cause });
+  }
+
+  report(error, owner) {
+    const { onError, onRefusal } = owner?.options ?? {};
+    const own = (error instanceof RefusedError && onRefusal) || onError;
+    callHandler(own ?? this.#options.onError ?? logError, error, owner);
+  }
+
+  reportCredentialsFailure(error) {
+    const needsAnswer = (owner) => error.topics?.some((topic) => owner.stays?.has(topic) ?? owner.topic === topic);
+    for (const owner of [...this.subscriptions, ...this.rooms.values()]) {
+      if (owner.options.onError && (needsAnswer(owner) ?? true)) callHandler(owner.options.onError, error, owner);
+    }
+    this.report(error);
+  }
+
+  #refuseStays(branch, errors) {
+    const wasStarting = !branch.reader.cursor;
+    const stays = this.#dissolve(branch);
+    const lost = new Map();
+    for (const stay of stays.filter(({ filter }) => errors.has(filter))) {
+      const error = errors.get(stay.filter);
+      if (wasStarting && this.#isFinal(stay, error)) {
+        lost.set(stay, error);
+      } else {
+        this.#startAfter(stay, (signal) => this.#recover(stay, stay.filter, signal));
+        stay.subscription.options.onSetAside?.();
+      }
+    }
+    this.#start(stays.filter(({ filter }) => !errors.has(filter)));
+    if (lost.size > 0) stays[0].subscription.lose(lost);
+  }
+
+  #refuseRoom(room, error) {
+    if (room.isSetAside) return;
+    if (this.#isFinal(room, error)) this.#endRoom(room, error);
+    else this.#admitRoomAfter(room, (signal) => this.#recover(room, room.topic, signal));
+  }
+
+  #isFinal({ hasNewCredentials }, error) {
+    if (!(error instanceof RefusedError) || /** @type {any} */ (error.problem).isRevocation) return false;
+    return !isAboutAccess(error) || hasNewCredentials || !(this.#token.isRenewable || this.#grants.areUsed);
+  }
+
+  async #recover(refused, topic, signal) {
+    refused.refusals += 1;
+    if (refused.refusals > refusalsWithoutPause) await pause(backoff(refused.refusals - refusalsWithoutPause), signal);
+    if (signal.aborted) return;
+    const hasNewToken = await this.#token.renewAfterRefusal();
+    this.#grants.discard([topic]);
+    await this.#grants.obtain([topic], signal);
+    refused.hasNewCredentials = hasNewToken;
+  }
+
+  #endRoom(room, error) {
+    if (room.lifetime.hasEnded) return;
+    room.isEntered = false;
+    if (error.problem?.code !== "presence-full") this.removeRoom(room);
+    this.report(copyOf(error, { topics: room.filters }), room);
+  }
+}
+
+function drain(set) {
+  const items = [...set];
+  set.clear();
+  return items;
+}
+
+function closeOnAbort({ options, lifetime }, close) {
+  onAbort(lifetime.signal, onAbort(options.signal, close));
 }
 
 // src/transports/watchdog.js
@@ -855,155 +1801,56 @@ class Watchdog {
   }
 }
 
-// src/core/dispatcher.js
-
-function itemsOfPage({ gap, events, cursor, closed }) {
-  return [
-    ...(gap ? [{ op: "gap", gap }] : []),
-    ...events.map((event) => ({ op: "event", event })),
-    { op: "cursor", cursor },
-    ...(closed ? [{ op: "closed" }] : []),
-  ];
-}
-
-class Dispatcher {
-  readers = new Set();
-  #startShards = new Set(); // those in the cursors with which readers have started
-  #children = new Set(); // the shards that splits have created
-  #cluster = null; // of the latest cursor
-  #restart;
-
-  constructor(restart) {
-    this.#restart = restart;
-  }
-
-  add(reader) {
-    this.readers.add(reader);
-  }
-
-  remove(reader) {
-    reader.isStopped = true;
-    this.readers.delete(reader);
-  }
-
-  requestFor(readers) {
-    const filters = filtersOf(readers);
-    if (readers.length === 0) return { filters };
-    const { notes } = readers[0];
-    const noted = new Set(notes.filters);
-    const areValid = readers.every((reader) => reader.notes === notes) && filters.every((each) => noted.has(each));
-    const cursor = Cursor.smallest(readers.map((reader) => reader.cursor));
-    return { filters, cursor: `${cursor}${areValid ? notes.text : ""}` };
-  }
-
-  receive(item, readers, filters = []) {
-    switch (item.op) {
-      case "event": {
-        const position = this.#positionOf(item.event);
-        for (const reader of readers) reader.receive(item.event, position);
-        break;
-      }
-      case "gap":
-        this.#receiveGap(item.gap, [...readers]);
-        break;
-      case "cursor": {
-        const following = [...readers].filter((reader) => reader.isFollowing);
-        this.#advance(following, item.cursor, filters);
-        break;
-      }
-      case "closed":
-        for (const reader of [...readers]) reader.receiveEnd();
-        break;
-    }
-  }
-
-  receivePage(page, reader) {
-    this.#noteCluster(page.cursor);
-    if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
-    if (page.gap) reader.reportGap(page.gap);
-    if (reader.cursor) for (const event of page.events) reader.accept(event, this.#positionOf(event));
-    else reader.acceptFirstPage(page);
-    if (isAmongCurrentValues(page.cursor)) {
-      reader.start = { cursor: page.cursor };
-      return;
-    }
-    this.confirm(page, reader.cursor ? [] : [reader]);
-    this.#advance([reader], page.cursor, reader.filters);
-    if (page.closed) reader.end();
-  }
-
-  confirm({ cursor, origins = {} }, readers) {
-    this.#noteCluster(cursor);
-    for (const shard of Object.keys(origins)) this.#addChild(Number(shard));
-    for (const shard of new Cursor(cursor).places.keys()) this.#startShards.add(shard);
-    for (const reader of readers) reader.begin(cursor, origins, this.#children);
-  }
-
-  #advance(readers, cursor, filters) {
-    const { places } = new Cursor(cursor);
-    for (const shard of places.keys()) this.#noteShard(shard);
-    const notes = { text: notesOf(cursor), filters };
-    for (const reader of readers) reader.advance(places, notes);
-  }
-
-  #receiveGap(gap, readers) {
-    this.#noteCluster(gap.to);
-    const started = readers.filter((reader) => reader.cursor && !reader.isStopped);
-    const following = started.filter((reader) => reader.isFollowing);
-    this.#returnToLog(gap, following);
-    for (const reader of following) reader.isAtGap = true;
-    for (const reader of withAnyFilter(started, gap.topics)) reader.reportGap(gap);
-  }
-
-  #returnToLog(gap, readers) {
-    const from = new Cursor(gap.from);
-    const shortened = [...new Cursor(gap.to).places].filter(([shard, offset]) => from.places.get(shard) > offset);
-    for (const reader of readers) reader.rewind(shortened);
-  }
-
-  #noteCluster(cursor) {
-    const cluster = cursor.split("~")[1];
-    if (cluster === this.#cluster) return;
-    this.#cluster = cluster;
-    for (const reader of [...this.readers]) if (reader.cursor) this.#restart(reader);
-  }
-
-  #positionOf(event) {
-    if (event.stored === false) return null;
-    const position = parsePosition(event.position);
-    this.#noteShard(position[0]);
-    return position;
-  }
-
-  #noteShard(shard) {
-    if (!this.#startShards.has(shard)) this.#addChild(shard);
-  }
-
-  #addChild(shard) {
-    if (this.#children.has(shard)) return;
-    this.#children.add(shard);
-    for (const reader of this.readers) reader.addShard(shard);
-  }
-}
-
 // src/transports/longpoll.js
 
 const waitSeconds = 25; // which is less than the timeout of common proxies
 const waitSecondsWithPresence = 5;
+const longestLag = 5_000; // between nodes. An older time means that a clock was set back.
+const mostRememberedTopics = 10_000;
 
 async function followLongPolls({ http, request, signal, onAnswer, onItem }) {
-  const { filters, cursor: start, presence = [], ...entering } = request();
+  const { filters: own, cursor: start, presence = [], enter, member, memberData, skipRefused, ...common } = request();
+  const filters = own.length > 0 ? own : presence;
   let parameters = { cursor: start, wait: 0 };
   let round = 0;
+  const unstored = new UnstoredTimes();
   for (;;) {
-    const page = await http.poll(filters, parameters, { signal, keepsGrants: true });
+    const poll = (more) => http.poll(filters, { ...parameters, ...common, ...more }, { signal, keepsGrants: true });
+    const pollAtOnce = () => poll({ wait: 0, round: undefined, skipRefused });
+    const page = await (parameters.wait === 0
+      ? pollAtOnce()
+      : poll().catch((error) => (isAboutAccess(error) ? pollAtOnce() : Promise.reject(error))));
+    if (page.refused) return onItem({ op: "refused", refused: page.refused });
     onAnswer();
-    const askMembers = async (topic) => onItem({ ...(await http.members(topic, signal)), op: "presence", topic });
-    await Promise.all(presence.map(askMembers));
-    for (const item of itemsOfPage(page)) onItem(item);
+    for (const item of await Promise.all(presence.map((topic) => askForMembers(http, topic, signal)))) onItem(item);
+    for (const item of itemsOfPage({ ...page, events: unstored.withoutRepeats(page.events) })) onItem(item);
     round = parameters.wait > 0 && page.cursor === parameters.cursor ? round + 1 : 0;
     const wait = presence.length > 0 ? waitSecondsWithPresence : waitSeconds;
-    parameters = { cursor: page.cursor, wait, round, ...entering };
+    parameters = { cursor: page.cursor, wait, round, ...{ enter, member, memberData } };
+  }
+}
+
+async function askForMembers(http, topic, signal) {
+  try {
+    return { ...(await http.members(topic, signal)), op: "presence", topic };
+  } catch (error) {
+    if (!(error instanceof RefusedError)) throw error;
+    return { op: "refused", refused: [{ ...error.problem, topic }] };
+  }
+}
+
+class UnstoredTimes {
+  #newest = new Map(); // by topic
+
+  withoutRepeats(events) {
+    const isNew = ({ topic, time, stored }) => {
+      const age = stored === false ? this.#newest.get(topic) - Date.parse(time) : -1;
+      return !(age >= 0 && age < longestLag);
+    };
+    const kept = events.filter(isNew);
+    if (this.#newest.size > mostRememberedTopics) this.#newest.clear();
+    for (const { topic, time, stored } of kept) if (stored === false) this.#newest.set(topic, Date.parse(time));
+    return kept;
   }
 }
 
@@ -1013,15 +1860,20 @@ async function followEventStream({ http, request, signal, watchdog, onAnswer, on
   for (let continues = true, catchesUp = true; continues; catchesUp = false) {
     continues = false;
     const { filters, ...parameters } = request();
-    const options = { signal, keepsGrants: true, catchesUp };
-    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, options);
-    if (!body) return onItem({ op: "closed" });
+    const options = { signal, catchesUp };
+    const { body, refused = [] } = await http.openEventStream(filters, { ...parameters, format: "json" }, options);
+    if (!body) return onItem(refused.length > 0 ? { op: "refused", refused } : { op: "closed" });
     const parser = new EventStreamParser();
+    const pass = (item) => {
+      if (item.op === "refused") return void refused.push(item);
+      if (refused.length > 0 && item.op !== "drain") onItem({ op: "refused", refused: refused.splice(0) });
+      onItem(item);
+    };
     await readText(body, signal, (text) => {
       onAnswer();
       for (const fields of parser.parse(text)) {
         continues ||= fields.event === "tidings.reconnect";
-        for (const item of decoded(() => itemsOfEvent(fields))) onItem(item);
+        for (const item of decoded(() => itemsOfEvent(fields))) pass(item);
       }
     });
     watchdog.expectAnswer(firstAnswerTimeout / 2);
@@ -1032,7 +1884,7 @@ function itemsOfEvent(fields) {
   const { event, data, id, retry } = fields;
   const items = [];
   if (retry) items.push({ op: "drain", reconnectAfter: Number(retry) });
-  const notice = /^tidings\.(gap|presence|revoked|auth-expires|reconnect)$/.exec(event)?.[1];
+  const notice = /^tidings\.(gap|presence|refused|revoked|auth-expires|reconnect|live|stale|ping)$/.exec(event)?.[1];
   if (notice === "gap") items.push({ op: "gap", gap: decodeGap(JSON.parse(data)) });
   else if (notice === "reconnect") items.push({ op: "drain", reconnectAfter: null });
   else if (notice) items.push({ ...JSON.parse(data), op: notice });
@@ -1213,7 +2065,7 @@ const transports = {
   },
   sse: {
     follow: followEventStream,
-    holdsGrants: true,
+    holdsCredentials: true,
     lack: () => !canStream() && "streaming fetch. Use a transport other than 'sse'",
   },
   longpoll: {
@@ -1221,135 +2073,6 @@ const transports = {
     lack: () => false,
   },
 };
-
-// src/room.js
-
-class Room {
-  members = new Map();
-  count = 0;
-  revision = 0;
-  awaitsGrant = false;
-  lifetime = new Scope();
-  #registry;
-  #isPartial = false;
-
-  constructor(registry, topic, handler, options) {
-    this.#registry = registry;
-    this.topic = topic;
-    this.filters = [topic];
-    this.handler = handler;
-    this.options = options;
-    this.isEntered = options.enter ?? false;
-  }
-
-  enter() {
-    this.isEntered = true;
-    this.#registry.reviseRoom(this);
-  }
-
-  leave() {
-    this.isEntered = false;
-    this.#registry.reviseRoom(this);
-  }
-
-  close() {
-    this.#registry.removeRoom(this);
-  }
-
-  apply({ count, members, partial, truncated, joined = members, left = [] }) {
-    if (members && !partial) {
-      const listed = new Set(members.map(({ id }) => id));
-      const missing = [...this.members.values()].filter(({ id }) => !listed.has(id));
-      for (const { id } of missing) this.members.delete(id);
-      left = missing.filter(({ id }) => !truncated || id < members.at(-1).id);
-    }
-    const changed = joined.filter((member) => !this.#knows(member));
-    for (const { id } of left) this.members.delete(id);
-    for (const member of changed) this.members.set(member.id, member);
-    if (members) this.#isPartial = partial;
-    this.count = this.#isPartial ? Math.max(count, this.members.size) : count;
-    callHandler(this.handler, this, { joined: changed, left });
-  }
-
-  #knows({ id, data }) {
-    return this.members.has(id) && JSON.stringify(this.members.get(id).data) === JSON.stringify(data);
-  }
-}
-
-// src/connection/refusals.js
-
-const examinationTimeout = 28_000;
-const maximumRoomsPerRequest = 256;
-const fewSuspects = 8; // that are tried alone at once, so that only the refused ones need new grants
-
-async function examineRefusal(context, session, error, signal) {
-  const { http, grants, registry } = context;
-  const suspects = (session.suspects ?? registry.interests).filter((each) => !each.isStopped);
-  const grantChanges = grants.changes;
-  const watched = session.transport.Socket ? [] : suspects.filter((each) => each instanceof Room);
-  const search = (searchSignal) =>
-    error.problem.topics?.length
-      ? confirmListed(context, suspects, error.problem.topics, searchSignal)
-      : examineUnlisted(context, suspects, watched, searchSignal);
-  let errors;
-  try {
-    const late = () => new Error("the node did not respond");
-    errors = await withTimeout(search, { timeout: examinationTimeout, late, signal });
-  } catch (cause) {
-    return http.explain(cause);
-  }
-
-  const refusals = errors.flatMap((each, index) => (each instanceof RefusedError ? [[suspects[index], each]] : []));
-  for (const [suspect, refusal] of refusals) registry.refuse(suspect, refusal);
-  if (refusals.length > 0) return undefined;
-  const temporary = errors.find(Boolean);
-  if (temporary) return http.explain(temporary);
-  if (grants.changes !== grantChanges) return undefined;
-
-  const excess = watched.slice(maximumRoomsPerRequest);
-  const rooms = excess.length > 0 ? excess : watched.filter((room) => room.isEntered);
-  const culprits = rooms.length > 0 || isAboutAccess(error) ? rooms : suspects;
-  for (const each of culprits) registry.refuse(each, error);
-  return culprits.length > 0 ? undefined : error;
-}
-
-function errorOrNull(promise) {
-  return promise.then(
-    () => null,
-    (error) => error,
-  );
-}
-
-function tryFilters(http, filters, signal) {
-  return errorOrNull(http.poll(filters.slice(0, maximumFiltersPerRequest), { limit: 1 }, { signal }));
-}
-
-function blame(suspects, filters, error) {
-  const culprits = new Set(withAnyFilter(suspects, filters));
-  return suspects.map((suspect) => (culprits.has(suspect) ? error : null));
-}
-
-async function confirmListed(context, suspects, filters, signal) {
-  const error = await tryFilters(context.http, filters, signal);
-  if (error instanceof RefusedError && !error.problem.topics) return tryAlone(context, suspects, suspects, signal);
-  return blame(suspects, error?.problem?.topics ?? filters, error);
-}
-
-async function examineUnlisted(context, suspects, watchedRooms, signal) {
-  if (suspects.length <= fewSuspects) return tryAlone(context, suspects, suspects, signal);
-  const error = await tryFilters(context.http, filtersOf(suspects), signal);
-  if (!error) return tryAlone(context, suspects, watchedRooms, signal);
-  if (error.problem?.topics) return blame(suspects, error.problem.topics, error);
-  const isAboutToken = error instanceof AuthenticationError && context.token.current;
-  if (isAboutToken || !(error instanceof RefusedError)) return suspects.map(() => error);
-  return tryAlone(context, suspects, suspects, signal);
-}
-
-function tryAlone({ http }, suspects, tried, signal) {
-  const request = (each) =>
-    each instanceof Room ? errorOrNull(http.members(each.topic, signal)) : tryFilters(http, each.filters, signal);
-  return Promise.all(suspects.map((each) => (tried.includes(each) ? request(each) : null)));
-}
 
 // src/credentials.js
 
@@ -1393,6 +2116,16 @@ class Token {
     return this.current === refused ? this.renew() : this.current;
   }
 
+  async renewAfterRefusal() {
+    try {
+      await this.get();
+      await this.renew();
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
   discard(refused) {
     if (this.current === refused) this.#renewAt = 0;
   }
@@ -1421,7 +2154,6 @@ class Token {
 }
 
 class Grants {
-  changes = 0;
   #source;
   #token;
   #listener;
@@ -1463,16 +2195,9 @@ class Grants {
   async load(topics, action) {
     if (topics.length === 0) return;
     await this.#token.get();
-    const withoutGrant = [];
-    let failure;
-    const calls = this.#needing(topics, action).map((topic) =>
-      (this.#loading.get(topic) ?? this.#enqueue(topic)).catch((error) => {
-        failure = error;
-        withoutGrant.push(topic);
-      }),
-    );
-    await Promise.all(calls);
-    if (failure) throw copyOf(failure, { outcome: "refused", withoutGrant });
+    const calls = this.#needing(topics, action).map((topic) => this.#loading.get(topic) ?? this.#enqueue(topic));
+    const failure = (await Promise.all(calls.map((call) => call.catch((error) => error)))).find(Boolean);
+    if (failure) throw copyOf(failure, { outcome: "refused" });
   }
 
   async require(topics, action) {
@@ -1506,10 +2231,6 @@ class Grants {
 
   discard(topics) {
     for (const topic of topics) Object.assign(this.#known.get(topic) ?? {}, { staleAt: 0, dueAt: 0 });
-  }
-
-  forget(topics) {
-    for (const topic of topics) this.#known.delete(topic);
   }
 
   #needing(filters, action = "subscribe") {
@@ -1565,7 +2286,6 @@ class Grants {
   #keep(topic, token) {
     const { iat, exp } = claimsOf(token);
     const life = token ? 1000 * Math.max(1, Math.min(longestGrantSeconds, exp - iat || longestGrantSeconds)) : Infinity;
-    if (token !== (this.#known.get(topic)?.token ?? "")) this.changes += 1;
     this.#known.set(topic, { token, staleAt: Date.now() + life * 0.5, dueAt: Date.now() + life * 0.75 });
   }
 
@@ -1573,7 +2293,7 @@ class Grants {
     if (this.#known.size < this.#capacity) return;
     const used = new Set(this.#listener.topicsInUse());
     const unused = [...this.#known.keys()].filter((topic) => !used.has(topic));
-    this.forget(unused.slice(0, -maximumUnusedGrants / 2));
+    for (const topic of unused.slice(0, -maximumUnusedGrants / 2)) this.#known.delete(topic);
     this.#capacity = this.#known.size + maximumUnusedGrants / 2;
   }
 }
@@ -1597,6 +2317,9 @@ class Session {
   hasOpened = false;
   reconnectAfter = null;
   suspects = null;
+  liveSince = null;
+  #behind = null; // the readers that it has had since it opened, and that have not caught up
+  #live = new WeakSet();
   #grantRenewal = { at: Infinity, cancel: () => {} };
 
   constructor(context, transport, scope, connection) {
@@ -1615,6 +2338,30 @@ class Session {
     this.hasOpened = true;
     this.planGrantRenewal();
     this.connection.onOpen(facts);
+    this.#behind = this.context.registry.readers;
+    this.markLive([]);
+  }
+
+  markLive(readers) {
+    for (const reader of readers) {
+      this.#live.add(reader);
+      reader.reportLive();
+    }
+    if (this.liveSince !== null || !this.isOpen) return;
+    this.#behind = this.#behind.filter((reader) => !reader.isStopped && !this.#live.has(reader));
+    if (this.#behind.length > 0) return;
+    this.liveSince = Date.now();
+    this.connection.onLive();
+  }
+
+  parametersFor(readers, ...notices) {
+    const hasState = readers.some((reader) => reader.keepsState);
+    const notify = hasState ? [...notices, "stale"] : notices;
+    return {
+      skipRefused: true,
+      ...(notify.length > 0 && { notify }),
+      ...(this.context.options.newest && !hasState && { newest: true }),
+    };
   }
 
   async startAll(readers, start) {
@@ -1627,19 +2374,35 @@ class Session {
   }
 
   async startReader(reader, signal) {
-    while (!reader.cursor && !reader.isStopped) await this.pollFor(reader, reader.start, signal);
+    let page;
+    while (!reader.cursor && !reader.isStopped) page = await this.pollFor(reader, reader.start, signal);
+    while (reader.keepsState && !reader.isStopped && !page?.live) {
+      page = await this.pollFor(
+        reader,
+        { cursor: this.context.registry.dispatcher.requestFor([reader]).cursor },
+        signal,
+      );
+      if (page && !page.live && page.events.length === 0) await pause(firstBackoff, signal);
+    }
   }
 
-  async pollFor(reader, parameters, signal) {
+  async pollFor(reader, start, signal) {
     const { http, registry } = this.context;
+    const parameters = { ...start, ...this.parametersFor([reader], ...(reader.keepsState ? ["live"] : [])) };
     try {
       const page = await http.poll(reader.filters, parameters, { signal });
       throwIfAborted(signal);
+      if (page.refused) return void this.refuse([reader], page.refused);
       registry.dispatcher.receivePage(page, reader);
+      return page;
     } catch (error) {
       if (!(error instanceof RefusedError)) throw error;
-      registry.refuse(reader, error);
+      registry.refuseWhole(reader, error);
     }
+  }
+
+  refuse(interests, refusals) {
+    if (!this.context.registry.refuse(interests, refusals)) throw errorOf(refusals[0]);
   }
 
   async persist(request) {
@@ -1650,12 +2413,15 @@ class Session {
     }
   }
 
-  receiveNotice(item, scope) {
+  receiveNotice(item, scope, onNewToken = () => {}) {
     if (item.op === "presence") this.context.registry.receivePresence(item);
     if (item.op === "drain") this.reconnectAfter = item.reconnectAfter;
     if (item.op === "auth-expires") {
       const delay = Math.min(tokenRenewalMargin, (Date.parse(item.at) - Date.now()) / 2);
-      scope.after(delay, () => this.#renewToken(item.stream, scope.signal));
+      const { token } = this.context;
+      const expiring = token.current;
+      const renew = async () => token.replace(expiring);
+      if (token.isRenewable) scope.after(delay, () => renew().then(onNewToken, () => {}));
     }
   }
 
@@ -1667,40 +2433,35 @@ class Session {
     this.#grantRenewal = { at, cancel };
   }
 
-  applyGrants(_haveChanged) {}
+  applyGrants() {}
 
   async #renewGrants() {
     const { grants, registry } = this.context;
-    const before = grants.changes;
     try {
       await grants.load(grants.stale(filtersOf(registry.interests)));
     } catch (error) {
       this.connection.onWait(error);
+      if (!this.scope.hasEnded) this.applyGrants();
       await pause(backoff(3), this.scope.signal);
     }
     if (this.scope.hasEnded) return;
     this.#grantRenewal.at = Infinity;
-    this.applyGrants(grants.changes !== before);
+    this.applyGrants();
     this.planGrantRenewal();
-  }
-
-  async #renewToken(stream, signal) {
-    const { http, token } = this.context;
-    if (!token.isRenewable) return;
-    try {
-      await token.renew();
-      if (stream) await http.send({ method: "POST", path: `v1/session?stream=${stream}`, credentials: "omit", signal });
-    } catch {
-    }
   }
 }
 
 // src/connection/request-session.js
 
+const keepAliveRetryFor = 20_000; // The node waits one heartbeat for the answer to a ping.
+const maxGrantsPerKeepAlive = 100;
+
 class Part {
   hasAnswered = false;
   isReplaced = false;
   filters = [];
+  grants = new Set();
+  stream = null;
 
   constructor(interests, parent) {
     this.interests = interests;
@@ -1719,6 +2480,9 @@ class Part {
 
 class RequestSession extends Session {
   #parts = new Set();
+  #hasArranged = false;
+  #starting = new Set(); // the readers that read their start while the parts continue
+  #cancelArrangement = null;
   #changing = Promise.resolve(); // the latest change of the parts
   #cancelCheck = () => {};
   #finish = () => {};
@@ -1734,6 +2498,7 @@ class RequestSession extends Session {
     const finished = new Promise((resolve) => {
       this.#finish = () => resolve(undefined);
     });
+    this.#hasArranged = true;
     this.#arrange();
     await abortable(finished, signal);
   }
@@ -1741,18 +2506,10 @@ class RequestSession extends Session {
   update() {
     const interests = new Set(this.context.registry.interests);
     if (interests.size === 0) return this.connection.reconnect();
-    if (this.#parts.size === 0) return;
-    const placed = new Set([...this.#parts].flatMap((part) => part.interests));
-    const areAllPlaced = [...interests].every((each) => placed.has(each));
-    if (areAllPlaced && [...this.#parts].every((part) => part.isCurrent(interests))) return;
-    if (!this.hasOpened || this.#parts.size === 1) return this.connection.reconnect();
-    this.#changing = this.#changing.then(async () => {
-      await Promise.all(this.#unstarted.map((reader) => this.persist((signal) => this.startReader(reader, signal))));
-      await Promise.all(this.#groupsAtGap.map((group) => this.persist((signal) => this.#passGap(group, signal))));
-      if (this.scope.hasEnded) return;
-      this.#arrange();
-      this.planGrantRenewal();
-    });
+    if (!this.#hasArranged) return;
+    this.markLive([]);
+    for (const reader of this.#unstarted) if (!this.#starting.has(reader)) this.#start(reader);
+    this.#planArrangement();
   }
 
   check() {
@@ -1765,8 +2522,12 @@ class RequestSession extends Session {
     });
   }
 
-  applyGrants(haveChanged) {
-    if (haveChanged && this.transport.holdsGrants) this.connection.reconnect();
+  applyGrants() {
+    if (!this.transport.holdsCredentials) return;
+    for (const part of [...this.#parts].filter((each) => this.#newGrantsFor(each).length > 0)) {
+      if (part.stream) this.#keepAlive(part);
+      else this.#replace(part);
+    }
   }
 
   get #unstarted() {
@@ -1777,18 +2538,54 @@ class RequestSession extends Session {
     return groupForRequests(this.context.registry.readers.filter((reader) => reader.isAtGap));
   }
 
+  async #start(reader) {
+    this.#starting.add(reader);
+    await this.persist((signal) => this.startReader(reader, signal));
+    this.#starting.delete(reader);
+    this.#planArrangement();
+  }
+
+  #planArrangement() {
+    const arrange = () => {
+      this.#cancelArrangement?.();
+      this.#cancelArrangement = null;
+      this.#changing = this.#changing.then(async () => {
+        if (this.#isArranged) return;
+        await Promise.all(this.#groupsAtGap.map((group) => this.persist((signal) => this.#passGap(group, signal))));
+        if (this.scope.hasEnded) return;
+        this.#arrange();
+        this.planGrantRenewal();
+      });
+    };
+    if (this.#starting.size === 0) arrange();
+    else this.#cancelArrangement ??= this.scope.after(maxGrantWait, arrange);
+  }
+
+  get #placeable() {
+    const { readers, readyRooms } = this.context.registry;
+    return new Set([...readers.filter((reader) => reader.cursor && !this.#starting.has(reader)), ...readyRooms]);
+  }
+
+  get #isArranged() {
+    const placeable = this.#placeable;
+    const placed = new Set([...this.#parts].flatMap((part) => part.interests));
+    return (
+      [...placeable].every((each) => placed.has(each)) && [...this.#parts].every((part) => part.isCurrent(placeable))
+    );
+  }
+
   async #passGap(readers, signal) {
     const { http, registry } = this.context;
     const { filters, cursor } = registry.dispatcher.requestFor(readers);
-    const page = await http.poll(filters, { cursor }, { signal, keepsGrants: true });
+    const page = await http.poll(filters, { cursor, ...this.parametersFor(readers) }, { signal });
     throwIfAborted(signal);
+    if (page.refused) return this.refuse(readers, page.refused);
     for (const item of itemsOfPage(page)) registry.dispatcher.receive(item, readers, filters);
     for (const reader of readers) reader.isAtGap = false;
   }
 
   #arrange() {
-    const { readers, readyRooms } = this.context.registry;
-    const unplaced = new Set([...readers.filter((reader) => reader.cursor), ...readyRooms]);
+    const unplaced = this.#placeable;
     for (const part of this.#parts) {
       if (part.isCurrent(unplaced)) part.interests.forEach((each) => unplaced.delete(each));
       else this.#drop(part);
@@ -1802,6 +2599,12 @@ class RequestSession extends Session {
     }
     for (const group of groups) this.#follow(new Part(group, this.scope));
     if (this.#parts.size === 0) this.connection.reconnect();
+  }
+
+  #replace(part) {
+    if (part.isReplaced || this.scope.hasEnded) return;
+    this.#drop(part);
+    this.#planArrangement();
   }
 
   #drop(part) {
@@ -1833,19 +2636,23 @@ class RequestSession extends Session {
     } catch (error) {
       if (part.isReplaced) return;
       this.suspects ??= part.interests;
+      this.reconnectAfter = null;
       this.scope.end(error);
     }
   }
 
   #requestOf(part) {
-    const { registry, options } = this.context;
-    const { filters, cursor } = registry.dispatcher.requestFor(part.readers.filter((reader) => !reader.isStopped));
-    part.filters = filters;
+    const { registry, options, grants } = this.context;
+    const readers = part.readers.filter((reader) => !reader.isStopped);
+    const { filters, cursor } = registry.dispatcher.requestFor(readers);
     const presence = filtersOf(part.rooms);
     const enter = filtersOf(part.rooms.filter((room) => room.isEntered));
+    Object.assign(part, { filters, grants: new Set(grants.tokens([...filters, ...presence])), stream: null });
+    const needsPings = enter.length > 0 && this.transport.holdsCredentials;
     return {
-      filters: filters.length > 0 ? filters : presence,
+      filters,
       cursor,
+      ...this.parametersFor(readers, "live", ...(needsPings ? ["ping"] : [])),
       ...(presence.length > 0 && { presence }),
       ...(enter.length > 0 && { enter, member: options.member?.id, memberData: options.member?.data }),
     };
@@ -1853,9 +2660,35 @@ class RequestSession extends Session {
 
   #receive(item, part) {
     if (part.scope.hasEnded) return;
-    if (item.op === "revoked") return this.connection.reconnect();
-    this.context.registry.dispatcher.receive(item, part.readers, part.filters);
-    this.receiveNotice(item, part.scope);
+    const { registry } = this.context;
+    if (item.op === "refused") this.refuse(part.interests, item.refused);
+    if (item.op === "revoked") registry.revoke(part.interests, item.topics);
+    if (item.op === "refused" || item.op === "revoked") return this.#replace(part);
+    if (item.op === "ping" || item.op === "auth-expires") part.stream = item.stream;
+    if (item.op === "ping") this.#keepAlive(part);
+    if (item.op === "live" || item.op === "closed") this.markLive(part.readers);
+    registry.dispatcher.receive(item, part.readers, part.filters);
+    this.receiveNotice(item, part.scope, () => this.#keepAlive(part));
+  }
+
+  #newGrantsFor(part) {
+    return this.context.grants.tokens(filtersOf(part.interests)).filter((grant) => !part.grants.has(grant));
+  }
+
+  async #keepAlive(part) {
+    const { http } = this.context;
+    const { stream } = part;
+    if (!stream || part.scope.hasEnded) return;
+    const unsent = this.#newGrantsFor(part);
+    part.grants = new Set(this.context.grants.tokens(filtersOf(part.interests)));
+    do {
+      const grants = unsent.splice(0, maxGrantsPerKeepAlive);
+      try {
+        await http.retry((signal) => http.keepAlive(stream, grants, signal), part.scope.signal, keepAliveRetryFor);
+      } catch (error) {
+        if (!(error instanceof ForbiddenError)) return part.stream === stream && this.#replace(part);
+      }
+    } while (unsent.length > 0);
   }
 }
 
@@ -1863,7 +2696,7 @@ class RequestSession extends Session {
 
 class SocketRooms {
   #session;
-  #requests = new Map(); // the latest for each room, as `{id, revision, isEntered, isRepeat}`
+  #requests = new Map(); // the latest for each room, as `{id, revision, isEntered}`
 
   constructor(session) {
     this.#session = session;
@@ -1891,31 +2724,21 @@ class SocketRooms {
       const isNamed = item.op === "error" ? item.id === request.id : (item.topics ?? [item.topic]).includes(room.topic);
       if (!isNamed) continue;
       request.isEntered = false;
-      if (item.op === "revoked") {
-        this.#request(room);
-      } else if (item.op === "error") {
-        const repeat = () => this.#isLatest(room, request) && this.#request(room, { isRepeat: true });
-        this.#session.refuse(room, errorOf(item), request.isRepeat ? null : repeat);
-      }
+      if (item.op !== "error") continue;
+      const error = errorOf(item);
+      if (isAboutAccess(error)) this.#session.refuse([room], [{ ...item, topic: room.topic }]);
+      else this.#session.context.registry.refuseWhole(room, error);
     }
   }
 
-  async #request(room, { isRepeat = false } = {}) {
+  #request(room) {
     const session = this.#session;
-    const { grants, options } = session.context;
-    const wasEntered = this.#requests.get(room)?.isEntered ?? false;
-    const request = { id: session.newID("r"), revision: room.revision, isEntered: wasEntered, isRepeat };
+    const wasEntered = this.#requests.get(room)?.isEntered;
+    const request = { id: session.newID("r"), revision: room.revision, isEntered: room.isEntered };
     this.#requests.set(room, request);
-    if (grants.missing(room.filters).length > 0) await grants.obtain(room.filters, room.lifetime.signal);
-    if (!this.#isLatest(room, request)) return;
-    request.isEntered = room.isEntered;
-    const change = room.isEntered ? { member: options.member ?? {} } : wasEntered && { leave: true };
+    const change = room.isEntered ? { member: session.context.options.member ?? {} } : wasEntered && { leave: true };
     session.sendGrants(room.filters);
     session.send({ op: "presence", id: request.id, topic: room.topic, ...change, events: true });
-  }
-
-  #isLatest(room, request) {
-    return this.#requests.get(room) === request && !room.lifetime.hasEnded;
   }
 }
 
@@ -1926,7 +2749,7 @@ const maximumUnansweredRequests = 100; // The node closes a WebSocket on which 2
 class SocketSubscriptions {
   #session;
   #dispatcher;
-  #wires = new Map(); // by ID, `{id, filters, readers, successor, predecessor, isRepeat}`
+  #wires = new Map(); // by ID, `{id, filters, readers, successor, predecessor, resumes, refused}`
   #placed = new WeakSet(); // the readers that have a wire, or will get one
   #waitingRequests = [];
   #unanswered = new Set(); // as `OP ID`
@@ -1945,7 +2768,7 @@ class SocketSubscriptions {
       if (count <= maximumFiltersPerRequest) readers.push(reader);
       else this.#join(reader);
     }
-    if (readers.length > 0) this.#openWire(readers, { start: { cursor: this.#dispatcher.requestFor(readers).cursor } });
+    if (readers.length > 0) this.#openWire(readers, { cursor: this.#dispatcher.requestFor(readers).cursor });
   }
 
   update() {
@@ -1967,12 +2790,14 @@ class SocketSubscriptions {
 
   receive(item) {
     if (["subscribed", "unsubscribed", "error"].includes(item.op)) this.#noteAnswer(item.id);
-    if (item.op === "event" || item.op === "cursor") return this.#dispatcher.receive(item, this.#dispatcher.readers);
+    if (["event", "cursor", "stale"].includes(item.op)) return this.#dispatcher.receive(item, this.#dispatcher.readers);
     if (item.op === "revoked") return this.#revoke(item.topics);
     const wire = this.#wires.get(item.id);
     if (!wire) return;
+    if (item.op === "refused") wire.refused.push(item);
     if (item.op === "subscribed") this.#confirm(wire, item);
     if (item.op === "error") this.#refuse(wire, errorOf(item));
+    if (item.op === "live") this.#session.markLive(wire.readers);
     if (item.op === "gap") {
       this.#dispatcher.receive(item, wire.readers);
       this.#dispatcher.receive({ op: "cursor", cursor: item.gap.to }, wire.readers, wire.filters);
@@ -1993,7 +2818,10 @@ class SocketSubscriptions {
   async #catchUp(reader) {
     const session = this.#session;
     while (this.#isWanted(reader)) {
-      if (!reader.isBehindStream) return reader.finishJoining();
+      if (!reader.isBehindStream) {
+        reader.finishJoining();
+        return session.markLive([reader]);
+      }
       const before = String(reader.cursor);
       const { cursor } = this.#dispatcher.requestFor([reader]);
       await session.persist((signal) => session.pollFor(reader, { cursor }, signal));
@@ -2006,8 +2834,10 @@ class SocketSubscriptions {
   }
 
   #confirm(wire, item) {
+    if (wire.refused.length > 0) this.#leaveOut(wire, wire.refused);
     const unstarted = wire.readers.filter((reader) => !reader.cursor);
     this.#dispatcher.confirm(item, unstarted);
+    if (!wire.resumes) this.#session.markLive(wire.readers.filter((reader) => reader.isFollowing));
     if (wire.predecessor) {
       this.#closeWire(wire.predecessor);
       wire.predecessor = null;
@@ -2023,40 +2853,40 @@ class SocketSubscriptions {
     const session = this.#session;
     if (wire.predecessor) return session.connection.reconnect();
     this.#wires.delete(wire.id);
+    if (error.problem.refused) return this.#leaveOut(wire, error.problem.refused);
     const readers = wire.readers.filter((reader) => !reader.isStopped);
     const [reader] = readers;
     if (!reader) return;
-    if (reader.isFollowing || !(error instanceof RefusedError)) {
-      session.suspects = readers;
-      return session.scope.end(error);
-    }
-    const repeat = () => this.#isWanted(reader) && this.#openWire([reader], { isRepeat: true });
-    session.refuse(reader, error, wire.isRepeat ? null : repeat);
+    if (!reader.isFollowing && error instanceof RefusedError)
+      return session.context.registry.refuseWhole(reader, error);
+    session.suspects = readers;
+    session.scope.end(error);
+  }
+
+  #leaveOut(wire, refusals) {
+    const topics = new Set(refusals.map(({ topic }) => topic));
+    wire.filters = wire.filters.filter((filter) => !topics.has(filter));
+    if (withAnyFilter(wire.readers, topics).length > 0) this.#session.refuse(wire.readers, refusals);
   }
 
   #revoke(topics) {
-    const wires = withAnyFilter(this.#wires.values(), topics);
-    const readers = withAnyFilter(this.#dispatcher.readers, topics);
-    const isChanging = readers.some((reader) => !reader.isFollowing) || wires.some((wire) => wire.successor);
-    if (isChanging) return this.#session.connection.reconnect();
-    const lost = new Set([...topics, ...readers]);
-    for (const wire of wires) {
+    const lost = new Set(topics);
+    for (const wire of withAnyFilter(this.#wires.values(), topics)) {
+      if (wire.successor) return this.#session.connection.reconnect();
       wire.filters = wire.filters.filter((filter) => !lost.has(filter));
-      wire.readers = wire.readers.filter((reader) => !lost.has(reader));
       if (wire.filters.length === 0 && !this.#unanswered.has(`subscribe ${wire.id}`)) this.#wires.delete(wire.id);
     }
-    for (const reader of readers) this.#join(reader);
-    this.update();
   }
 
-  #openWire(readers, { start = {}, predecessor = null, isRepeat = false } = {}) {
+  #openWire(readers, { cursor = undefined, predecessor = null } = {}) {
     const session = this.#session;
-    const wire = { id: session.newID("s"), filters: filtersOf(readers), readers, predecessor, isRepeat };
-    this.#wires.set(wire.id, wire);
+    const id = session.newID("s");
+    const wire = { id, filters: filtersOf(readers), readers, predecessor, resumes: Boolean(cursor), refused: [] };
+    this.#wires.set(id, wire);
     for (const reader of readers) this.#placed.add(reader);
     session.sendGrants(wire.filters);
-    const { commonParameters } = session.context.http;
-    this.#enqueue({ op: "subscribe", id: wire.id, topics: wire.filters, ...start, ...commonParameters });
+    const parameters = session.parametersFor(readers, ...(cursor ? ["live"] : []));
+    this.#enqueue({ op: "subscribe", id, topics: wire.filters, cursor, ...parameters });
     return wire;
   }
 
@@ -2121,6 +2951,7 @@ class SocketSession extends Session {
     if (!this.isOpen) return;
     this.#subscriptions.update();
     this.#rooms.update();
+    this.markLive([]);
   }
 
   check() {
@@ -2172,30 +3003,13 @@ class SocketSession extends Session {
     this.planGrantRenewal(topics);
   }
 
-  async refuse(interest, error, repeat) {
-    const listed = error.problem?.topics;
-    if (error instanceof ForbiddenError && repeat) {
-      await this.#replaceCredentials(listed ?? interest.filters);
-      if (!this.scope.hasEnded) repeat();
-      return;
-    }
-    const errors = (listed ?? interest.filters).map((topic) => this.#sentGrants.get(topic)?.error);
-    this.context.registry.refuse(interest, errors.find((each) => each instanceof RefusedError) ?? error, listed);
-  }
-
-  async #replaceCredentials(topics) {
-    const { token, grants } = this.context;
-    for (let attempt = 0; !this.scope.hasEnded; attempt += 1) {
-      try {
-        await token.get();
-        await token.renew();
-        await grants.replace(topics);
-        break;
-      } catch {
-        await pause(backoff(attempt), this.scope.signal);
-      }
-    }
-    for (const topic of topics) this.#sentGrants.delete(topic);
+  refuse(interests, refusals) {
+    const explained = refusals.map((refusal) => {
+      const { error } = this.#sentGrants.get(refusal.topic) ?? {};
+      this.#sentGrants.delete(refusal.topic);
+      return error instanceof RefusedError ? { ...error.problem, topic: refusal.topic } : refusal;
+    });
+    super.refuse(interests, explained);
   }
 
 
@@ -2208,7 +3022,10 @@ class SocketSession extends Session {
 
   #receive(item) {
     if (item.op === "published" || (item.op === "error" && item.ref)) return this.#finishPublish(item);
-    if (item.op === "revoked") for (const topic of item.topics) this.#sentGrants.delete(topic);
+    if (item.op === "revoked") {
+      for (const topic of item.topics) this.#sentGrants.delete(topic);
+      this.context.registry.revoke(this.context.registry.interests, item.topics);
+    }
     if (item.op === "error" && item.id?.startsWith("g")) {
       for (const sent of this.#sentGrants.values()) if (sent.id === item.id) sent.error = errorOf(item);
     }
@@ -2226,6 +3043,8 @@ class SocketSession extends Session {
 
 const firstFallbackTime = 60_000;
 const longestFallbackTime = 600_000;
+const healthySession = 10_000; // A session that breaks earlier after catching up counts as a failure.
+const maximumRoomsPerRequest = 256;
 
 class Connection {
   status = { state: "closed" };
@@ -2234,10 +3053,11 @@ class Connection {
   #isRunning = false;
   #isUpdatePlanned = false;
   #isAway = false; // The page is in the back/forward cache.
-  #failures = 0; // attempts in a row that have not opened
+  #failures = 0; // in a row
+  #hasNewToken = false; // since a WebSocket was refused
   #fallback = { index: 0, until: 0, duration: firstFallbackTime };
   #session = null;
-  #step = null; // the scope of what the loop does now: a session, an examination or a pause
+  #step = null; // the scope of what the loop does now: a session or a pause
   #skipsPause = false;
 
   constructor(context) {
@@ -2262,6 +3082,7 @@ class Connection {
       this.#isUpdatePlanned = false;
       if (!this.#isRunning) {
         if (this.#isNeeded) this.#run();
+        else this.#becomeIdle();
       } else if (this.#session && !this.#session.scope.hasEnded && !this.#context.registry.isEmpty) {
         this.#session.update();
       } else {
@@ -2286,6 +3107,7 @@ class Connection {
   }
 
   setStatus(changes) {
+    if (Object.entries(changes).every(([name, value]) => this.status[name] === value)) return;
     this.status = { ...this.status, ...changes };
     callHandler(this.#context.options.onStatus, this.status);
   }
@@ -2295,7 +3117,7 @@ class Connection {
   }
 
   async #run() {
-    const { registry } = this.#context;
+    const { registry, http } = this.#context;
     const running = new Scope();
     this.#isRunning = true;
     this.#isAway = false;
@@ -2304,25 +3126,49 @@ class Connection {
       if (this.#context.grants.areUsed) await this.#loadGrants();
       if (!this.#isNeeded) break;
       this.#skipsPause = false;
-      let { session, error } = await this.#connect();
-      if (error instanceof RefusedError && !this.#skipsPause) {
-        error = await examineRefusal(this.#context, session, error, this.#beginStep().signal);
-        this.#skipsPause ||= !error;
-      }
+      const { origin } = http;
+      const { session, error } = await this.#connect();
+      if (error instanceof RefusedError && !this.#skipsPause && (await this.#recover(session, error))) continue;
       if (this.#skipsPause || !this.#isNeeded) continue;
-      if (error?.withoutGrant && registry.setAside(error.withoutGrant)) continue;
-      this.#failures = session.hasOpened ? 0 : this.#failures + 1;
+      http.failOver(origin);
+      const wasHealthy = session.liveSince !== null && Date.now() - session.liveSince >= healthySession;
+      const hasEndedInOrder = !error || session.reconnectAfter !== null;
+      this.#failures = wasHealthy || hasEndedInOrder ? 0 : this.#failures + 1;
       const attempt = registry.isPresent ? this.#failures / 4 : this.#failures;
       await this.#pause(session.reconnectAfter ?? error?.delay ?? backoff(attempt), error);
     }
     running.end();
     this.#isRunning = false;
-    this.setStatus({ state: "closed", transport: undefined, retryIn: undefined });
+    this.#becomeIdle();
   }
 
-  #loadGrants() {
+  #becomeIdle() {
+    this.setStatus({ state: this.#context.registry.idleState, transport: undefined, retryIn: undefined });
+  }
+
+  async #loadGrants() {
     const { grants, registry } = this.#context;
-    return grants.load(grants.missing(filtersOf(registry.interests))).catch(() => {});
+    const due = grants.missing(filtersOf(registry.interests));
+    const scope = this.#beginStep();
+    scope.after(maxGrantWait, () => scope.end());
+    await abortable(grants.load(due), scope.signal).catch(() => {});
+  }
+
+  async #recover(session, error) {
+    const { token, registry } = this.#context;
+    if (isAboutAccess(error) && session.transport.Socket && token.isRenewable && !this.#hasNewToken) {
+      this.#hasNewToken = await token.renewAfterRefusal();
+      return this.#hasNewToken;
+    }
+    this.#hasNewToken = false;
+    const suspects = (session.suspects ?? registry.interests).filter((each) => !each.isStopped);
+    const mayBeRooms =
+      !session.transport.Socket && !(error instanceof AuthenticationError || error instanceof AddressError);
+    const rooms = mayBeRooms ? suspects.filter((each) => each instanceof Room) : [];
+    const groups = [rooms.slice(maximumRoomsPerRequest), rooms.filter((room) => room.isEntered), rooms, suspects];
+    const culprits = groups.find((group) => group.length > 0) ?? [];
+    for (const each of culprits) registry.refuseWhole(each, error);
+    return culprits.length > 0;
   }
 
   async #connect() {
@@ -2338,11 +3184,13 @@ class Connection {
       const scope = this.#beginStep();
       session = new (transport.Socket ? SocketSession : RequestSession)(this.#context, transport, scope, {
         onOpen: (facts) => this.#opened(index, scope, facts),
+        onLive: () => this.setStatus({ state: "live" }),
         onWait: (error) => this.setStatus({ error }),
         reconnect: () => this.reconnect(),
       });
       this.#session = session;
-      this.setStatus({ state: "connecting", transport: name, retryIn: undefined, error });
+      const isOnPurpose = this.status.state === "live" && !error;
+      if (!isOnPurpose) this.setStatus({ state: "connecting", transport: name, retryIn: undefined, error });
       let isTransportToBlame = false;
       try {
         const lack = transport.lack(options);
@@ -2362,6 +3210,7 @@ class Connection {
 
   #opened(index, scope, facts) {
     this.#context.http.hasReachedNode = true;
+    this.#hasNewToken = false;
     if (index === 0) {
       this.#fallback = { index, until: 0, duration: firstFallbackTime };
     } else {
@@ -2369,13 +3218,14 @@ class Connection {
       this.#fallback = { index, until: Date.now() + duration, duration: Math.min(longestFallbackTime, duration * 2) };
       scope.after(duration, () => this.reconnect());
     }
-    this.setStatus({ state: "connected", transport: this.#transports[index], error: undefined, ...facts });
+    const state = this.status.state === "live" ? "live" : "catching-up";
+    this.setStatus({ state, transport: this.#transports[index], error: undefined, ...facts });
   }
 
   #pause(delay, error) {
     const scope = this.#beginStep();
     if (!this.#isAway) scope.after(delay, () => scope.end());
-    this.setStatus({ state: "waiting", transport: undefined, retryIn: Math.round(delay), error });
+    this.setStatus({ state: "connecting", transport: undefined, retryIn: Math.round(delay), error });
     return new Promise((resolve) => onAbort(scope.signal, resolve));
   }
 
@@ -2867,11 +3717,16 @@ class Publisher {
         ? socket.publish(batch.events, topics, signal)
         : http.attempt((attempt) => http.publish(batch.events, token, batch.grants, attempt), signal);
     const late = () => new Error("no response in time");
+    const { origin } = http;
     try {
-      return { results: await this.#attempt(work, late, batch.bytes / slowestUpload) };
+      const results = await this.#attempt(work, late, batch.bytes / slowestUpload);
+      if (results.every(({ error }) => error?.status >= 500)) http.failOver(origin);
+      return { results };
     } catch (cause) {
       if (socket?.isOpen) socket.check();
-      return { error: http.explain(cause) };
+      const error = http.explain(cause);
+      if (error instanceof UnavailableError) http.failOver(origin);
+      return { error };
     }
   }
 
@@ -2924,10 +3779,10 @@ class Publisher {
 }
 
 function resultOf(answer) {
-  if (!answer.error) return { value: answer };
-  return answer.error.code === "predecessor-missing" || answer.error.status === 424
-    ? {}
-    : { error: errorOf(answer.error) };
+  const { error } = answer;
+  if (!error) return { value: answer };
+  if (error.code === "predecessor-missing" || error.status === 424) return {};
+  return { error: errorOf(error.status === 409 ? { ...error, code: "topic-closed" } : error) };
 }
 
 function pauseAfterDrop({ problem }) {
@@ -2951,167 +3806,13 @@ function randomKey() {
   return toHex(globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256));
 }
 
-// src/core/reader.js
-
-const closedType = "tidings.closed";
-
-const maximumWaitingEvents = 1_000;
-
-const noNotes = { text: "", filters: [] };
-
-class Reader {
-  cursor = null;
-  notes = noNotes;
-  isAtGap = false;
-  isStopped = false;
-  hasEnded = false;
-  #output;
-  #exactFilters; // which can be thousands
-  #wildcardFilters;
-  #lastShard = 0; // of the start; a higher one may have begun after it
-  #lastPosition = null; // of the last message, until a notice about it follows
-  #joining = null; // `{target, events, hasEnded}`
-  #cursorInFirstPage = () => null;
-
-  constructor(filters, start, output) {
-    this.filters = filters;
-    this.start = start;
-    this.#output = output;
-    this.#exactFilters = new Set(filters.filter((filter) => !hasWildcard(filter)));
-    this.#wildcardFilters = filters.filter(hasWildcard);
-  }
-
-  get beginsNow() {
-    return !this.cursor && Object.keys(this.start).length === 0;
-  }
-
-  get reached() {
-    return this.cursor ?? this.#cursorInFirstPage();
-  }
-
-  acceptFirstPage(page) {
-    const cursorAfter = isAmongCurrentValues(page.cursor) ? () => null : cursorsWithin(page);
-    for (const [index, event] of page.events.entries()) {
-      if (this.isStopped) return;
-      this.#cursorInFirstPage = () => cursorAfter(index);
-      this.accept(event, null);
-    }
-  }
-
-  begin(cursor, origins, children) {
-    if (this.isStopped) return;
-    this.cursor = new Cursor(cursor);
-    this.#cursorInFirstPage = () => null; // It holds the whole page.
-    this.notes = noNotes;
-    this.#lastShard = Math.max(...this.cursor.places.keys(), ...Object.keys(origins).map(Number));
-    for (const shard of children) this.addShard(shard);
-    this.#output.onStart();
-    this.#output.onMove();
-  }
-
-  addShard(shard) {
-    if (shard <= this.#lastShard) return;
-    for (const cursor of [this.cursor, this.#joining?.target]) {
-      if (cursor && !cursor.places.has(shard)) cursor.places.set(shard, 0n);
-    }
-  }
-
-  accept(event, position) {
-    if (this.isStopped) return;
-    if (position && this.cursor) {
-      const isNotice = event.type === closedType && this.#lastPosition === event.position;
-      if (this.cursor.has(...position) && !isNotice) return;
-      this.cursor.advance(...position);
-      this.#lastPosition = event.type === closedType ? null : event.position;
-      this.#output.onMove();
-    }
-    if (this.#wants(event.topic)) this.#output.onEvent(event);
-  }
-
-  advance(places, notes) {
-    if (this.isStopped) return;
-    for (const [shard, offset] of places) this.cursor.advance(shard, offset);
-    this.notes = notes;
-    this.#output.onMove();
-  }
-
-  rewind(places) {
-    for (const [shard, offset] of places) {
-      if (!(this.cursor.places.get(shard) > offset)) continue;
-      this.cursor.places.set(shard, offset);
-      this.notes = noNotes;
-      this.#output.onMove();
-    }
-  }
-
-  reportGap(gap) {
-    if (!this.isStopped) this.#output.onGap(gap);
-  }
-
-  end() {
-    if (!this.isStopped) this.#output.onEnd();
-  }
-
-  #wants(topic) {
-    return this.#exactFilters.has(topic) || this.#wildcardFilters.some((filter) => matches(filter, topic));
-  }
-
-
-  get isJoining() {
-    return this.#joining !== null;
-  }
-
-  get isFollowing() {
-    return this.cursor !== null && !this.isJoining;
-  }
-
-  get isBehindStream() {
-    return [...this.#joining.target.places].some(([shard, offset]) => !this.cursor.has(shard, offset));
-  }
-
-  startJoining() {
-    this.#joining = { target: null, events: [], hasEnded: false };
-  }
-
-  joinAt(cursor) {
-    this.#joining.target = new Cursor(cursor);
-  }
-
-  receive(event, position) {
-    if (this.isFollowing) return this.accept(event, position);
-    if (!this.#joining?.target || !this.#wants(event.topic)) return;
-    const { target, events } = this.#joining;
-    if (events.length >= maximumWaitingEvents) {
-      for (const [, dropped] of events.splice(0)) if (dropped) target.advance(...dropped);
-    }
-    events.push([event, position]);
-  }
-
-  receiveEnd() {
-    if (this.isJoining) this.#joining.hasEnded = true;
-    else this.end();
-  }
-
-  finishJoining() {
-    const { events, hasEnded } = this.#joining;
-    this.#joining = null;
-    for (const [event, position] of events) this.accept(event, position);
-    if (hasEnded) this.end();
-  }
-
-  cancelJoining() {
-    this.#joining = null;
-  }
-}
-
 // src/reading.js
 
-async function* iterateEvents(client, filters, options) {
-  const { timeout = Infinity } = options;
+async function* iterateEvents(client, registry, filters, options) {
+  const { timeout = Infinity, describe = (event) => event } = options;
   const waiting = [];
   let wake = () => {};
   let failure;
-  let resumeAt; // is set while the loop is paused
   let pauseTimer;
   const fail = (error) => {
     failure = error;
@@ -3119,12 +3820,10 @@ async function* iterateEvents(client, filters, options) {
   };
   const pauseIfSlow = () => {
     pauseTimer = undefined;
-    if (waiting.length < maximumWaitingEvents || !subscription.reader?.cursor) return;
-    resumeAt = subscription.cursor + subscription.reader.notes.text;
-    subscription.unsubscribe();
+    if (waiting.length >= maximumWaitingEvents && subscription.cursor) registry.pause(subscription);
   };
   const keep = (event) => {
-    waiting.push(event);
+    waiting.push({ item: describe(event, subscription), stays: subscription.staysFor(event.topic) });
     wake();
     if (waiting.length >= maximumWaitingEvents) pauseTimer ??= setTimeout(pauseIfSlow);
   };
@@ -3132,23 +3831,24 @@ async function* iterateEvents(client, filters, options) {
     wake();
     options.onClose?.(topic, subscription);
   };
-  const subscribe = (start) => client.subscribe(filters, keep, { ...options, ...start, onClose, onRefusal: fail });
   const late = () => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`));
 
-  let subscription = subscribe({});
+  const onRefusal = (error) => (subscription.isOpenEnded ? client.warn(error) : fail(error));
+  const subscription = client.subscribe(filters, keep, { ...options, onClose, onRefusal });
   const detach = onAbort(options.signal, () => wake());
+  onAbort(subscription.lifetime.signal, () => wake());
   try {
     for (;;) {
       throwIfAborted(options.signal);
       if (waiting.length > 0) {
-        yield waiting.shift();
+        const { item, stays } = waiting.shift();
+        if (!stays.every(({ isRemoved }) => isRemoved)) yield item;
       } else if (failure) {
         throw failure;
-      } else if (subscription.ended) {
+      } else if (subscription.lifetime.hasEnded) {
         return;
-      } else if (resumeAt) {
-        subscription = subscribe({ cursor: resumeAt, added: undefined });
-        resumeAt = undefined;
+      } else if (subscription.isPaused) {
+        registry.resume(subscription);
       } else {
         const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
         await new Promise((resolve) => {
@@ -3184,231 +3884,6 @@ async function readHistory(client, topic, options) {
   return found.reverse();
 }
 
-// src/registry.js
-
-const startTogetherWithin = 1_000;
-
-class Registry {
-  subscriptions = new Set();
-  rooms = new Map();
-  dispatcher = new Dispatcher((reader) => this.#restart(reader));
-  #options;
-  #http;
-  #grants;
-  #listener;
-  #awaitingGrants = new Set();
-  #readyToStart = new Set();
-  #startTimer;
-
-  constructor({ options, http, grants }, listener) {
-    this.#options = options;
-    this.#http = http;
-    this.#grants = grants;
-    this.#listener = listener;
-  }
-
-  get isEmpty() {
-    return this.subscriptions.size === 0 && this.rooms.size === 0;
-  }
-
-  get readers() {
-    return [...this.dispatcher.readers];
-  }
-
-  get readyRooms() {
-    return [...this.rooms.values()].filter((room) => !room.awaitsGrant);
-  }
-
-  get interests() {
-    return [...this.readers, ...this.readyRooms];
-  }
-
-  get all() {
-    return [...this.subscriptions, ...this.rooms.values()];
-  }
-
-  get isPresent() {
-    return [...this.rooms.values()].some((room) => room.isEntered);
-  }
-
-  clear() {
-    for (const subscription of this.subscriptions) this.removeSubscription(subscription);
-    for (const room of this.rooms.values()) this.removeRoom(room);
-  }
-
-
-  addSubscription(subscription) {
-    this.subscriptions.add(subscription);
-    closeOnAbort(subscription, () => subscription.unsubscribe());
-    if (subscription.options.load) this.reload(subscription);
-    else this.#admit(subscription);
-  }
-
-  removeSubscription(subscription) {
-    if (!this.subscriptions.delete(subscription)) return;
-    subscription.lifetime.end();
-    this.#suspend(subscription);
-    this.#awaitingGrants.delete(subscription);
-    this.#readyToStart.delete(subscription);
-    this.#listener.onChange();
-  }
-
-  async reload(subscription) {
-    this.#suspend(subscription);
-    const poll = (signal) => this.#http.poll(subscription.filters, {}, { signal });
-    const now = async (signal) => (await this.#http.retry(poll, signal)).cursor;
-    await subscription.load(now, subscription.lifetime.signal);
-    this.#admit(subscription);
-  }
-
-  #suspend(subscription) {
-    if (!subscription.reader) return;
-    this.dispatcher.remove(subscription.reader);
-    subscription.dropReader();
-    this.#listener.onChange();
-  }
-
-  #restart(reader) {
-    const subscription = this.#subscriptionOf(reader);
-    this.#suspend(subscription);
-    this.#start(subscription);
-  }
-
-  #subscriptionOf(reader) {
-    for (const subscription of this.subscriptions) if (subscription.reader === reader) return subscription;
-  }
-
-  async #admit(subscription) {
-    const { filters, lifetime } = subscription;
-    if (lifetime.hasEnded) return;
-    if (this.#grants.missing(filters).length === 0) return this.#start(subscription);
-    this.#awaitingGrants.add(subscription);
-    await this.#grants.obtain(filters, lifetime.signal);
-    if (!this.#awaitingGrants.delete(subscription)) return;
-    this.#readyToStart.add(subscription);
-    clearTimeout(this.#startTimer);
-    const startAll = () => this.#readyToStart.forEach((each) => this.#start(each));
-    if (this.#awaitingGrants.size === 0 || this.#listener.areStartsCheap()) startAll();
-    else this.#startTimer = setTimeout(startAll, startTogetherWithin);
-  }
-
-  #start(subscription) {
-    this.#readyToStart.delete(subscription);
-    this.dispatcher.add(subscription.createReader());
-    this.#listener.onChange();
-  }
-
-
-  addRoom(room) {
-    if (this.rooms.has(room.topic)) throw new TypeError(`the presence of '${room.topic}' is already watched`);
-    this.rooms.set(room.topic, room);
-    closeOnAbort(room, () => room.close());
-    this.#admitRoom(room);
-  }
-
-  reviseRoom(room) {
-    room.revision += 1;
-    if (!room.lifetime.hasEnded) this.#listener.onChange();
-  }
-
-  removeRoom(room) {
-    if (this.rooms.get(room.topic) !== room) return;
-    this.rooms.delete(room.topic);
-    room.lifetime.end();
-    this.#listener.onChange();
-  }
-
-  receivePresence(message) {
-    const room = this.rooms.get(message.topic);
-    if (!room || message.events === false) return;
-    if (message.code) this.refuse(room, errorOf(message));
-    else room.apply(message);
-  }
-
-  async #admitRoom(room) {
-    room.awaitsGrant = this.#grants.missing(room.filters).length > 0;
-    if (room.awaitsGrant) await this.#grants.obtain(room.filters, room.lifetime.signal);
-    room.awaitsGrant = false;
-    this.reviseRoom(room);
-  }
-
-
-  setAside(topics) {
-    const { interests } = this;
-    const affected = withAnyFilter(interests, topics);
-    if (affected.length === 0 || affected.length === interests.length) return false;
-    this.#grants.forget(topics);
-    for (const subscription of withAnyFilter(this.subscriptions, topics).filter(({ reader }) => reader)) {
-      this.#suspend(subscription);
-      this.#admit(subscription);
-    }
-    for (const room of withAnyFilter(this.readyRooms, topics)) this.#admitRoom(room);
-    return true;
-  }
-
-  refuse(interest, error, refused = error.problem?.topics) {
-    if (interest instanceof Room) return this.#refuseRoom(interest, error);
-    const subscription = this.#subscriptionOf(interest);
-    if (!subscription) return;
-    this.#suspend(subscription);
-    if (refused) this.#dropFilters(subscription, error, refused);
-    else if (error instanceof ForbiddenError && interest.filters.length > 1) this.#dropUnlisted(subscription, error);
-    else this.endRefused(subscription, error);
-  }
-
-  endRefused(subscription, error, topics = subscription.filters) {
-    this.removeSubscription(subscription);
-    subscription.isRefused = true;
-    this.report(copyOf(error, { topics }), subscription);
-  }
-
-  report(error, owner) {
-    const { onError, onRefusal } = owner?.options ?? {};
-    const own = (error instanceof RefusedError && onRefusal) || onError;
-    callHandler(own ?? this.#options.onError ?? logError, error, owner);
-  }
-
-  reportCredentialsFailure(error) {
-    for (const owner of error.topics ? withAnyFilter(this.all, error.topics) : this.all) {
-      callHandler(owner.options.onError, error, owner);
-    }
-    this.report(error);
-  }
-
-  #refuseRoom(room, error) {
-    if (room.lifetime.hasEnded) return;
-    room.isEntered = false;
-    if (error.problem?.code !== "presence-full") this.removeRoom(room);
-    this.report(copyOf(error, { topics: filtersOf([room]) }), room);
-  }
-
-  #dropFilters(subscription, error, refused) {
-    const isRefused = new Set(refused);
-    const lost = subscription.filters.filter((filter) => isRefused.has(filter));
-    const kept = subscription.filters.filter((filter) => !isRefused.has(filter));
-    if (lost.length === 0 || kept.length === 0) return this.endRefused(subscription, error);
-    subscription.filters = kept;
-    if (subscription.ended) return this.endRefused(subscription, error, lost);
-    this.#admit(subscription);
-    this.report(copyOf(error, { topics: lost }), subscription);
-  }
-
-  async #dropUnlisted(subscription, error) {
-    const { filters, lifetime } = subscription;
-    const refused = [];
-    const tryAlone = (filter) => {
-      const poll = (signal) => this.#http.poll([filter], { limit: 1 }, { signal, keepsGrants: true });
-      return this.#http.retry(poll, lifetime.signal, Infinity).catch(() => refused.push(filter));
-    };
-    await Promise.all(filters.map(tryAlone));
-    if (!lifetime.hasEnded) this.#dropFilters(subscription, error, refused);
-  }
-}
-
-function closeOnAbort({ options, lifetime }, close) {
-  onAbort(lifetime.signal, onAbort(options.signal, close));
-}
-
 // src/runs.js
 
 const defaultStartWithin = 5_000; // after which a run that is not stored counts as expired
@@ -3430,15 +3905,8 @@ async function* iterateRun(client, http, topic, options) {
   const onClose = (_, { closing }) => {
     needsStart = closing?.properties?.[firstEventProperty] === "started";
   };
-  let firstCluster;
-  const onStart = ({ cursor }) => {
-    firstCluster ??= cursor && new Cursor(cursor).cluster;
-  };
-  const onGap = ({ reason, to }) => {
-    if (reason !== "restored" || new Cursor(to).cluster !== firstCluster) expire();
-  };
   try {
-    const reading = { since: "earliest", timeout, signal: scope.signal, onClose, onStart, onGap };
+    const reading = { since: "earliest", timeout, signal: scope.signal, onClose, onGap: expire };
     for await (const event of client.events(topic, reading)) {
       hasStarted ||= event.type === "started";
       run = runAfter(run ?? emptyRun, event);
@@ -3484,22 +3952,258 @@ function isTextPiece({ type, data }) {
   return textTypes.includes(type) && typeof data === "string";
 }
 
+// src/state.js
+
+const shortestReloadPause = 250; // Deleting 1,000 topics sends many notices.
+const sleepCheckInterval = 5_000;
+const shortestNoticedSleep = 2_000;
+
+class Table {
+  entries = new Map(); // by topic
+  bytes = 0;
+
+  replace(topic, entry) {
+    const earlier = this.entries.get(topic);
+    clearTimeout(earlier?.timer);
+    this.bytes += (entry?.bytes ?? 0) - (earlier?.bytes ?? 0);
+    if (entry) this.entries.set(topic, entry);
+    else this.entries.delete(topic);
+    return earlier;
+  }
+
+  stopTimers() {
+    for (const { timer } of this.entries.values()) clearTimeout(timer);
+  }
+}
+
+class State {
+  values = new Map();
+  isComplete = false;
+  error = undefined;
+  #client;
+  #handler;
+  #options;
+  #lifetime = new Scope();
+  #subscription = null;
+  #shown = new Table();
+  #loading = null; // the table that replaces the shown one when it is complete
+  #isOutdated = false; // Something has happened that no event shows.
+  #failedLoads = 0; // in a row
+  #unreported = null; // by topic, whether it had an entry at the last report
+  #waiters = [];
+  #closingReason;
+  #clockOffset = null; // while values with a time to live are watched
+
+  constructor(client, filter, handler, options) {
+    this.filter = filter;
+    this.#client = client;
+    this.#handler = handler;
+    this.#options = options;
+    if (!options.signal?.aborted) this.#load();
+    onAbort(
+      this.#lifetime.signal,
+      onAbort(options.signal, () => this.#end(reasonOf(options.signal))),
+    );
+  }
+
+  whenComplete() {
+    if (this.#lifetime.hasEnded) return Promise.reject(this.#closingReason);
+    if (this.isComplete) return Promise.resolve(this);
+    return new Promise((resolve, reject) => this.#waiters.push({ resolve, reject }));
+  }
+
+  close() {
+    this.#end(abortError("The state was closed."));
+  }
+
+
+  #load() {
+    const earlier = this.#subscription;
+    this.#loading = new Table();
+    this.#isOutdated = false;
+    const subscription = this.#client.subscribe(this.filter, (event) => this.#apply(event), {
+      retained: true,
+      onLive: () => this.#catchUp(),
+      onGap: () => this.#outdate(),
+      onStale: () => this.#outdate(),
+      onSetAside: () => this.#setComplete(false),
+      onError: (error) => (error instanceof RefusedError ? this.#fail(error) : this.#tell(error, { isFinal: false })),
+    });
+    this.#subscription = subscription;
+    earlier?.unsubscribe();
+    onAbort(subscription.lifetime.signal, () => {
+      queueMicrotask(() => this.#subscription === subscription && this.close());
+    });
+  }
+
+  #catchUp() {
+    if (this.#loading) {
+      this.#show(this.#loading);
+      this.#loading = null;
+      this.#failedLoads = this.#isOutdated ? this.#failedLoads + 1 : 0;
+      if (this.#isOutdated) this.#planLoad();
+    }
+    this.#setComplete(!this.#isOutdated);
+  }
+
+  #outdate() {
+    if (this.#isOutdated) return;
+    this.#isOutdated = true;
+    this.#setComplete(false);
+    if (!this.#loading) this.#planLoad();
+  }
+
+  #planLoad() {
+    this.#lifetime.after(shortestReloadPause + backoff(this.#failedLoads), () => this.#load());
+  }
+
+  #show(table) {
+    const earlier = this.#shown;
+    earlier.stopTimers();
+    this.#shown = table;
+    for (const [topic, entry] of earlier.entries) if (!table.entries.has(topic)) this.#change(topic, entry);
+    for (const [topic, entry] of table.entries) {
+      const before = earlier.entries.get(topic);
+      if (!before || !isSameMessage(before.event, entry.event)) this.#change(topic, before);
+    }
+    this.#planReport();
+  }
+
+
+  #apply(event) {
+    const table = this.#loading ?? this.#shown;
+    if (event.type === clearedType) this.#replace(table, event.topic, null);
+    else if (event.retain) this.#replace(table, event.topic, this.#entryFor(event, table));
+    const { maxBytes = defaultMaxBytes } = this.#options;
+    if (table.bytes > maxBytes) this.#fail(tooLargeError([this.filter], maxBytes));
+  }
+
+  #replace(table, topic, entry) {
+    const earlier = table.replace(topic, entry);
+    if (table === this.#shown && (earlier || entry)) this.#change(topic, earlier);
+  }
+
+  #entryFor(event, table) {
+    const entry = { event, bytes: sizeOf(event) };
+    const { decode } = this.#options;
+    try {
+      entry.value = decode ? { ...event, data: decode(event.data, event) } : event;
+    } catch (cause) {
+      const detail = `The value of '${event.topic}' is not valid: ${cause?.message ?? cause}`;
+      entry.error = Object.assign(new InvalidValueError(detail, { cause }), { topics: [event.topic] });
+    }
+    if (event.ttl) this.#expireAt(clocks().awake + Number.parseInt(event.ttl, 10), table, entry);
+    return entry;
+  }
+
+  #expireAt(deadline, table, entry) {
+    this.#watchForSleep();
+    entry.timer = backgroundTimer(deadline - clocks().awake, () => {
+      if (clocks().awake < deadline) this.#expireAt(deadline, table, entry);
+      else this.#replace(table, entry.event.topic, null);
+    });
+  }
+
+  #watchForSleep() {
+    if (this.#clockOffset !== null) return;
+    const offsetOf = ({ wall, awake }) => wall - awake;
+    this.#clockOffset = offsetOf(clocks());
+    const timer = backgroundTimer(sleepCheckInterval, () => {
+      detach();
+      const slept = offsetOf(clocks()) - this.#clockOffset;
+      this.#clockOffset = null;
+      const entries = [...this.#shown.entries.values(), ...(this.#loading?.entries.values() ?? [])];
+      if (!entries.some(({ event }) => event.ttl)) return;
+      if (slept > shortestNoticedSleep) this.#outdate();
+      this.#watchForSleep();
+    });
+    const detach = onAbort(this.#lifetime.signal, () => clearTimeout(timer));
+  }
+
+  #change(topic, earlier) {
+    const value = this.#shown.entries.get(topic)?.value;
+    if (value) this.values.set(topic, value);
+    else this.values.delete(topic);
+    this.#planReport();
+    if (!this.#unreported.has(topic)) this.#unreported.set(topic, Boolean(earlier));
+  }
+
+  #setComplete(isComplete) {
+    if (this.isComplete === isComplete || this.#lifetime.hasEnded) return;
+    this.isComplete = isComplete;
+    this.#planReport();
+    if (isComplete) for (const { resolve } of this.#waiters.splice(0)) resolve(this);
+  }
+
+
+  #planReport() {
+    if (this.#unreported) return;
+    this.#unreported = new Map();
+    queueMicrotask(() => {
+      const changes = { changed: [], removed: [], invalid: [] };
+      for (const [topic, hadEntry] of this.#unreported) {
+        const { value, error } = this.#shown.entries.get(topic) ?? {};
+        if (value) changes.changed.push(value);
+        else if (hadEntry) changes.removed.push(topic);
+        if (error) changes.invalid.push(error);
+      }
+      this.#unreported = null;
+      if (this.#lifetime.hasEnded && !this.error) return;
+      callHandler(this.#handler, this, changes);
+      for (const error of changes.invalid) this.#tell(error, { isFinal: true });
+    });
+  }
+
+  #tell(error, { isFinal }) {
+    if (this.#options.onError) callHandler(this.#options.onError, error, this);
+    else if (isFinal) this.#client.warn(error);
+  }
+
+  #fail(error) {
+    if (this.#lifetime.hasEnded) return;
+    const isAwaited = this.#waiters.length > 0;
+    this.error = error;
+    this.#end(error);
+    this.#planReport();
+    this.#tell(error, { isFinal: !isAwaited });
+  }
+
+  #end(reason) {
+    if (this.#lifetime.hasEnded) return;
+    this.#closingReason = reason;
+    this.#lifetime.end();
+    this.isComplete = false;
+    this.#subscription?.unsubscribe();
+    this.#shown.stopTimers();
+    this.#loading?.stopTimers();
+    this.#loading = null;
+    for (const { reject } of this.#waiters.splice(0)) reject(reason);
+  }
+}
+
+function isSameMessage(one, other) {
+  const summary = ({ position, time, data }) => JSON.stringify([position, time, data]);
+  return summary(one) === summary(other);
+}
+
 // src/subscription.js
 
 const defaultLoadTimeout = 30_000;
 const revertedType = "tidings.reverted";
 
 class Subscription {
-  reader = null;
+  stays = new Map();
   isRefused = false;
+  isOpenEnded;
+  isPaused = false;
   closing = null;
   lifetime = new Scope();
   #registry;
   #handler;
-  #start; // of the next reader
-  #snapshot;
-  #hasStarted = false;
-  #closedTopics = new Set();
+  #wildcardStays = new Set();
+  #unstarted; // the first stays, until `onStart` is called
+  #shared = new WeakSet(); // the notices and unstored messages that one of several branches has handed over
+  #loading = null; // the scope of the latest `load`
   #loads = { attempt: -1, at: 0 };
   #isSavePlanned = false;
   #hasStorageFailed = false;
@@ -3507,110 +4211,234 @@ class Subscription {
   constructor(registry, filters, handler, options) {
     this.#registry = registry;
     this.#handler = handler;
-    this.filters = filters;
     this.options = options;
-    const { since, last, retained } = options;
     const cursor = this.#withStorage((storage) => storage.getItem(options.storage)) || options.cursor;
-    if (cursor) this.#startAt(cursor, cursor === options.cursor ? options.added : undefined);
-    else if (retained) this.#start = { retained };
-    else if (last !== undefined) this.#start = { last };
-    else this.#start = since ? { since } : {};
+    const added = new Set(cursor && cursor === options.cursor ? [options.added ?? []].flat() : []);
+    const start = cursor ? { cursor } : startOf(options);
+    for (const filter of filters) this.#createStay(filter, added.has(filter) ? {} : start);
+    this.isOpenEnded = filters.length === 0;
+    this.#unstarted = new Set(this.stays.values());
+    if (filters.length === 0) queueMicrotask(() => this.#reportStart());
+  }
+
+  get filters() {
+    return this.startedStays.map(({ filter }) => filter);
   }
 
   get cursor() {
-    const reached = this.reader?.reached;
-    return reached ? `${reached}${this.#snapshot?.text ?? ""}` : (this.#start.cursor ?? null);
+    const stays = this.startedStays;
+    const open = stays.filter(({ isClosed }) => !isClosed);
+    const owners = new Set((open.length > 0 ? open : stays).map((stay) => stay.branch ?? stay.start));
+    const cursors = [...owners].map((owner) => (owner.reader ? owner.cursor : resumableCursor(owner)));
+    if (cursors.length === 0 || cursors.includes(null)) return null;
+    if (cursors.every((cursor) => cursor === cursors[0])) return cursors[0];
+    const parsed = cursors.map((cursor) => new Cursor(cursor));
+    const { cluster } = parsed.find((each) => each.cluster !== this.#registry.dispatcher.cluster) ?? parsed[0];
+    return String(Cursor.smallest(parsed.filter((each) => each.cluster === cluster)));
   }
 
   get ended() {
-    return this.isRefused || this.filters.every((filter) => this.#closedTopics.has(filter));
+    return this.isRefused || (!this.isOpenEnded && [...this.stays.values()].every(({ isClosed }) => isClosed));
+  }
+
+  async add(filter, options = {}) {
+    throwIfAborted(options.signal);
+    if (this.lifetime.hasEnded) throw new InvalidRequestError({ detail: "The subscription has ended." });
+    this.isOpenEnded = true;
+    const stay = this.stays.get(filter) ?? this.#beginAdding(filter, startOf(options));
+    if (stay.began || stay.isClosed) return stay.branch?.cursor ?? stay.start.cursor;
+    const detach = onAbort(options.signal, () => this.drop(stay, reasonOf(options.signal)));
+    return (stay.outcome ?? this.#awaitStart(stay)).promise.finally(detach);
+  }
+
+  remove(filter) {
+    this.isOpenEnded = true;
+    const stay = this.stays.get(filter);
+    if (!stay) return;
+    stay.isRemoved = true;
+    this.drop(stay, abortError(`'${filter}' was removed.`));
   }
 
   unsubscribe() {
     this.#registry.removeSubscription(this);
   }
 
-  createReader() {
-    const added = [this.#start.added ?? []].flat().filter((filter) => this.filters.includes(filter));
-    const start = this.#start.cursor ? { cursor: this.#start.cursor, ...(added.length > 0 && { added }) } : this.#start;
-    this.reader = new Reader(this.filters, start, {
-      onStart: () => this.#reportStart(),
-      onEvent: (event) => this.#deliver(event),
-      onGap: (gap) => this.#reportGap(gap),
-      onEnd: () => this.filters.filter((each) => !this.#closedTopics.has(each)).forEach((each) => this.#close(each)),
-      onMove: () => this.#planSave(),
-    });
-    return this.reader;
+
+  get startedStays() {
+    return [...this.stays.values()].filter(({ isPending }) => !isPending);
   }
 
-  dropReader() {
-    if (this.reader.reached) this.#start = { cursor: this.cursor };
-    this.reader = null;
+  get keepsState() {
+    return Boolean(this.options.onStale);
   }
 
-  async load(now, signal) {
+  staysFor(topic) {
+    const stays = this.stays.has(topic) ? [this.stays.get(topic)] : [];
+    for (const stay of this.#wildcardStays) if (matches(stay.filter, topic)) stays.push(stay);
+    return stays;
+  }
+
+  drop(stay, error) {
+    if (this.stays.get(stay.filter) !== stay) return;
+    this.stays.delete(stay.filter);
+    this.#wildcardStays.delete(stay);
+    this.#registry.removeStay(stay);
+    stay.outcome?.reject(error);
+    if (this.#unstarted?.delete(stay) && this.#unstarted.size === 0) queueMicrotask(() => this.#reportStart());
+  }
+
+  lose(errors) {
+    for (const [stay, error] of errors) if (stay.isPending) this.drop(stay, error);
+    const lost = [...errors.keys()].filter(({ isPending }) => !isPending);
+    if (lost.length === 0) return;
+    const [error, topics] = [errors.get(lost[0]), lost.map(({ filter }) => filter)];
+    const isLast = [...this.stays.values()].every((stay) => errors.has(stay) || stay.isClosed);
+    if (isLast && !this.isOpenEnded) return this.endRefused(error, topics);
+    for (const stay of lost) this.drop(stay, error);
+    this.#registry.report(copyOf(error, { topics }), this);
+  }
+
+  endRefused(error, topics = this.filters) {
+    this.unsubscribe();
+    this.isRefused = true;
+    this.#registry.report(copyOf(error, { topics }), this);
+  }
+
+  async load(now) {
     const { load, loadTimeout = defaultLoadTimeout } = this.options;
     const call = async (callSignal) => checkedCursor(await load({ now: () => now(callSignal), signal: callSignal }));
+    this.#loading?.end();
+    this.#loading = new Scope(this.lifetime.signal);
+    const { signal } = this.#loading;
     if (Date.now() - this.#loads.at > longestBackoff) this.#loads.attempt = -1;
     for (;;) {
       await (this.#loads.attempt >= 0 ? pause(backoff(this.#loads.attempt), signal) : null);
-      if (signal.aborted) return;
+      if (signal.aborted) return null;
       this.#loads.attempt += 1;
       try {
-        this.#startAt(await callApplication("load", call, loadTimeout, signal));
+        const cursor = await callApplication("load", call, loadTimeout, signal);
         this.#loads.at = Date.now();
-        return;
+        return signal.aborted ? null : cursor;
       } catch (error) {
-        if (signal.aborted) return;
-        if (error.cause instanceof RefusedError) return this.#registry.endRefused(this, error.cause);
-        this.#registry.report(error, this);
+        if (signal.aborted) return null;
+        if (error.cause instanceof RefusedError) this.endRefused(error.cause);
+        else this.#registry.report(error, this);
       }
     }
   }
 
-  #startAt(cursor, added) {
-    this.#start = { cursor, added };
-    this.#snapshot = Snapshot.of(cursor);
+  noteStart(stays, cursor) {
+    for (const stay of stays) {
+      stay.outcome?.resolve(cursor);
+      Object.assign(stay, { outcome: null, isPending: false });
+      this.#unstarted?.delete(stay);
+    }
+    if (this.#unstarted?.size === 0) this.#reportStart();
   }
 
-  #reportStart() {
-    if (this.#hasStarted) return;
-    this.#hasStarted = true;
-    callHandler(this.options.onStart, this);
+  noteLive(branch) {
+    for (const stay of branch.remaining) stay.refusals = 0;
+    this.options.onLive?.();
   }
 
-  #deliver(event) {
+  receive(event, branch) {
+    const stays = this.staysFor(event.topic);
+    const own = stays.filter((stay) => stay.branch === branch);
+    if (own.length === 0) return;
+    const isRepeat = own.length < stays.length && own.every(({ began }) => began) && this.#isRepeat(event, stays, own);
     if (event.type === closedType) {
       this.closing = event;
-      this.#close(event.topic);
+      if (!this.keepsState) this.#close(event.topic, branch, { isRepeat });
     } else if (event.type === revertedType && this.options.load) {
       this.#registry.reload(this);
-    } else if (!this.#snapshot?.has(event)) {
+    } else if (!isRepeat) {
       callHandler(this.#handler, event, this);
     }
   }
 
-  #reportGap(gap) {
+  receiveGap(gap, branch) {
+    const stays = branch.remaining.filter(({ filter }) => gap.topics?.includes(filter) ?? true);
+    const cluster = gap.reason === "restored" && new Cursor(gap.to).cluster;
+    if (stays.every(({ firstCluster }) => firstCluster === cluster) || this.#wasShared(gap)) return;
     callHandler(this.options.onGap, gap, this);
     if (this.options.load) this.#registry.reload(this);
   }
 
-  #close(topic) {
-    if (this.filters.includes(topic)) this.#closedTopics.add(topic);
-    if (this.ended && this.reader) {
-      this.reader.hasEnded = true;
-      this.unsubscribe();
-    }
-    callHandler(this.options.onClose, topic, this);
+  closeTopics(branch) {
+    for (const { filter, isClosed } of branch.remaining) if (!isClosed) this.#close(filter, branch);
+    this.#registry.endBranch(branch);
   }
 
-  #planSave() {
+  planSave() {
     if (!this.options.storage || this.#isSavePlanned) return;
     this.#isSavePlanned = true;
     queueMicrotask(() => {
       this.#isSavePlanned = false;
-      this.#withStorage((storage) => storage.setItem(this.options.storage, this.cursor));
+      const { cursor } = this;
+      if (cursor) this.#withStorage((storage) => storage.setItem(this.options.storage, cursor));
     });
+  }
+
+  #createStay(filter, start) {
+    if (this.stays.has(filter)) return this.stays.get(filter);
+    const stay = new Stay(this, filter, start);
+    this.stays.set(filter, stay);
+    if (hasWildcard(filter)) this.#wildcardStays.add(stay);
+    return stay;
+  }
+
+  #beginAdding(filter, start) {
+    if (typeof filter !== "string") throw new TypeError("The filter must be a string, such as 'rooms/7'.");
+    if (this.stays.size >= maximumFiltersPerRequest) {
+      const detail = `Cannot add '${filter}': a subscription can have ${maximumFiltersPerRequest} filters. Use another subscription.`;
+      throw new InvalidRequestError({ detail });
+    }
+    const stay = this.#createStay(filter, start);
+    stay.isPending = true;
+    this.#registry.addStay(stay);
+    return stay;
+  }
+
+  #awaitStart(stay) {
+    const scope = new Scope(this.lifetime.signal);
+    const outcome = {};
+    const promise = new Promise((resolve, reject) => Object.assign(outcome, { resolve, reject }));
+    outcome.promise = promise.finally(() => scope.release());
+    if (stay.isPending)
+      scope.after(this.#registry.retryFor, () => this.drop(stay, this.#registry.lateError(stay.filter)));
+    onAbort(scope.signal, () => outcome.reject(abortError("The subscription has ended.")));
+    stay.outcome = outcome;
+    return outcome;
+  }
+
+  #reportStart() {
+    if (!this.#unstarted || this.lifetime.hasEnded) return;
+    this.#unstarted = null;
+    callHandler(this.options.onStart, this);
+  }
+
+  #isRepeat(event, stays, own) {
+    if (event.stored === false || event.type === closedType) return this.#wasShared(event);
+    const position = parsePosition(event.position);
+    return stays.some((stay) => !own.includes(stay) && stay.hasPassed(this.#registry.dispatcher.cluster, position));
+  }
+
+  #wasShared(item) {
+    const wasShared = this.#shared.has(item);
+    this.#shared.add(item);
+    return wasShared;
+  }
+
+  #close(topic, branch, { isRepeat = false } = {}) {
+    const stay = this.stays.get(topic);
+    if (stay?.branch === branch) stay.isClosed = true;
+    if (branch.remaining.every(({ isClosed }) => isClosed)) {
+      const stays = branch.remaining;
+      this.#registry.endBranch(branch);
+      if (this.ended) this.unsubscribe();
+      else this.noteStart(stays, branch.cursor);
+    }
+    if (!isRepeat) callHandler(this.options.onClose, topic, this);
   }
 
   #withStorage(use) {
@@ -3626,6 +4454,12 @@ class Subscription {
       return undefined;
     }
   }
+}
+
+function startOf({ retained, last, since }) {
+  if (retained) return { retained };
+  if (last !== undefined) return { last };
+  return since ? { since } : {};
 }
 
 function checkedCursor(cursor) {
@@ -3652,19 +4486,28 @@ export class Client {
 
   constructor(url = globalThis.location?.href, options = {}) {
     checkPlatform();
-    this.base = originOf(url);
+    const addresses = [url].flat();
     this.options = options;
     const onFailure = (error) => this.#registry.reportCredentialsFailure(error);
     const token = new Token(options.token, { onFailure, onChange: () => this.#connection.socket?.sendToken() });
     const grants = new Grants(options.grants, token, {
       onFailure,
       onWait: (error) => this.#connection.setStatus({ error }),
-      topicsInUse: () => filtersOf(this.#registry.all),
+      topicsInUse: () => this.#registry.filters,
     });
-    const http = new HTTP(this.base, options, token, grants);
+    const http = new HTTP(
+      [...new Set((addresses.length > 0 ? addresses : [""]).map(originOf))],
+      options,
+      token,
+      grants,
+    );
     this.#registry = new Registry(
-      { options, http, grants },
-      { onChange: () => this.#connection.update(), areStartsCheap: () => this.#connection.socket !== null },
+      { options, http, token, grants },
+      {
+        onChange: () => this.#connection.update(),
+        areStartsCheap: () => this.#connection.socket !== null,
+        lastError: () => this.status.error,
+      },
     );
     this.#context = { options, http, token, grants, registry: this.#registry };
     this.#connection = new Connection(this.#context);
@@ -3678,12 +4521,18 @@ export class Client {
   subscribe(filters, handler, options = {}) {
     this.#open();
     const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
-    if (!options.signal?.aborted) this.#registry.addSubscription(subscription);
+    if (options.signal?.aborted) subscription.lifetime.end();
+    else this.#registry.addSubscription(subscription);
     return subscription;
   }
 
+  state(filter, handler, options = {}) {
+    if (typeof filter !== "string") throw new TypeError("A state has one filter, such as 'lots/+'.");
+    return new State(this, filter, handler, options);
+  }
+
   events(filters, options = {}) {
-    return iterateEvents(this, filters, options);
+    return iterateEvents(this, this.#registry, filters, options);
   }
 
   history(topic, options = {}) {
@@ -3696,6 +4545,20 @@ export class Client {
 
   publish(topic, data, options = {}) {
     return this.#publisher.publish(topic, data, options);
+  }
+
+  get(topic, options = {}) {
+    const { http } = this.#context;
+    return http.retry((signal) => http.currentValue(topic, signal), options.signal);
+  }
+
+  set(topic, data, options = {}) {
+    return this.publish(topic, data, { ...options, retain: true });
+  }
+
+  clear(topic, options = {}) {
+    const { ifMatch, key, signal } = options;
+    return this.publish(topic, undefined, { type: clearedType, ifMatch, key, signal });
   }
 
   stop(topic, options = {}) {
@@ -3729,6 +4592,10 @@ export class Client {
     this.#publisher = new Publisher(this.#context, () => this.#connection.socket);
   }
 
+
+  get base() {
+    return this.#context.http.origin;
+  }
 
   get subscriptions() {
     return this.#registry.subscriptions;

@@ -30,7 +30,7 @@ def model_answer(browser, example):
     example.start(example.command_with("model.py"))
     page = browser.open(example.serve_page(), size=(1000, 560))
     set_color_scheme(page, "light")
-    page.until('document.getElementById("link").className === "connected"')
+    page.until('document.getElementById("link").className === "live"')
     page.run(
         'document.querySelector("input").value = "How can an answer survive a reload?"; document.querySelector("form button").click()'
     )
@@ -99,7 +99,7 @@ def chat(browser, example):
         page.run(
             f'document.querySelector("#door input").value = "{name}"; document.querySelector("#door button").click()'
         )
-        page.until('document.getElementById("link").className === "connected"')
+        page.until('document.getElementById("link").className === "live"')
     page = pages["Ann"]
     page.until('document.querySelectorAll("#members li").length === 4')
     for number, (name, text) in enumerate(
@@ -202,7 +202,7 @@ def private_messages(browser, example):
       setTimeout(() => document.querySelector("#login button").click());
     }""")
     page.until('document.querySelectorAll("#messages li").length === 4')
-    page.until('document.getElementById("link").className === "connected"')
+    page.until('document.getElementById("link").className === "live"')
     return page
 
 

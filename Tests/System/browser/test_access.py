@@ -119,13 +119,13 @@ class AccessTests(BrowserTestCase):
                   await new Promise((resolve) => setTimeout(resolve, 50));
                   client.subscribe("news/1", keep);
                 """)
-                page.until('client.status.state === "connected"')
+                page.until('client.status.state === "live"')
                 page.until("asked > 1", 20)
                 if transport == "sse":
                     page.until(
                         'performance.getEntriesByType("resource").some((each) => each.name.includes("?stream=") && each.responseStatus === 204)'
                     )
-                page.until('client.status.state === "connected"')
+                page.until('client.status.state === "live"')
                 self.node.publish("orders/2", f"renewed {transport}", headers=writer)
                 page.until("received.length === 1", 20)
                 self.set_rules(RULES.replace("subscribe orders/#, ", ""), 403)

@@ -26,7 +26,7 @@ class CatchingUpTests(BrowserTestCase):
               client.subscribe("answer", ({{ data }}) => (text += data));
               client.subscribe("other", () => {{}});
             """)
-            page.until("client.status.state === 'connected' && [...client.subscriptions].every(({ cursor }) => cursor)")
+            page.until("client.status.state === 'live' && [...client.subscriptions].every(({ cursor }) => cursor)")
             link.ports = []
             link.cut()
         messages = downloads.answer("answer", 3_000)

@@ -110,7 +110,7 @@ class DashboardTests(BrowserTestCase):
             )
             self.assertEqual(set(page.evaluate(LEADERS)), {"<b>solo</b>"})
             page.run('document.querySelector("#follow button").click()')
-            page.until('document.querySelector("#state").dataset.state === "connected"')
+            page.until('document.querySelector("#state").dataset.state === "live"')
             self.assertTrue(page.evaluate(FIGURES)["publish-rate"].startswith("0"))
             for number in range(40):
                 node.publish("orders/1", str(number))

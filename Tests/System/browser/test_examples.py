@@ -50,13 +50,13 @@ class ExampleTests(BrowserTestCase):
             address = example.serve_page()
             pages = [self.browser.open(address) for _ in range(2)]
             for page in pages:
-                page.until('document.getElementById("link").className === "connected"')
+                page.until('document.getElementById("link").className === "live"')
             self.ask(pages[0], "How does it work?")
             for page in pages:
                 page.until(f"({ANSWERS})[0]?.text.length > 60")
             pages[0].navigate(address)
             example.kill_node()
-            pages[1].until('document.getElementById("link").className === "waiting"')
+            pages[1].until('document.getElementById("link").className === "connecting"')
             until(lambda: "Retrying" in example.text(output), 20, "the model to report the lost connection")
             example.restart_node()
             for page in pages:
@@ -168,7 +168,7 @@ class ExampleTests(BrowserTestCase):
         page.run(
             f'document.querySelector("#door input").value = {json.dumps(name)}; document.querySelector("#door button").click()'
         )
-        page.until('document.getElementById("link").className === "connected"')
+        page.until('document.getElementById("link").className === "live"')
         return page
 
     def send_message(self, page, text):
@@ -199,7 +199,7 @@ class ExampleTests(BrowserTestCase):
                 self.assertCountEqual(page.evaluate(MESSAGES), talk)
 
             example.kill_node()
-            ann.until('document.getElementById("link").className === "waiting"')
+            ann.until('document.getElementById("link").className === "connecting"')
             self.send_message(ann, "are you there?")
             ann.until('document.querySelectorAll(".pending").length === 1')
             example.restart_node()
@@ -316,7 +316,7 @@ class ExampleTests(BrowserTestCase):
             wrong.until('document.body?.innerText.includes("The name or the password is wrong.")')
             ann = self.log_in(self.browser, address, "ann", "correct horse")
             bob = self.log_in(other_browser, address, "bob", "battery staple")
-            connected = 'document.getElementById("link")?.className === "connected"'
+            connected = 'document.getElementById("link")?.className === "live"'
             for page in (ann, bob):
                 page.until(connected)
             self.send_form(ann, "write", to="bob", text="hello <b>Bob</b>")

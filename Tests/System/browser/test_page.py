@@ -16,7 +16,7 @@ class PageTests(BrowserTestCase):
         with Node() as node:
             page = self.browser.open(node.url + "/#/playground")
             page.run('document.querySelector("#follow button").click()')
-            page.until('document.querySelector("#state").dataset.state === "connected"')
+            page.until('document.querySelector("#state").dataset.state === "live"')
             page.run('document.querySelector("#publish button").click()')
             page.until('document.querySelectorAll("#list li").length === 1')
             self.assertEqual(page.evaluate('document.querySelector("#list .topic").textContent'), "orders/42")
@@ -34,7 +34,7 @@ class PageTests(BrowserTestCase):
                 'const select = document.querySelector("[name=transport]"); select.value = "longpoll"; select.dispatchEvent(new Event("change"))'
             )
             page.until(
-                'document.querySelector("#state").textContent.includes("long-polling") && document.querySelector("#state").dataset.state === "connected"'
+                'document.querySelector("#state").textContent.includes("long-polling") && document.querySelector("#state").dataset.state === "live"'
             )
             node.publish("orders/8", "after")
             page.until('document.querySelectorAll("#list li").length === 3')
@@ -113,7 +113,7 @@ class PageTests(BrowserTestCase):
                 page = self.client(node)
                 if connected:
                     page.run('client.subscribe("other", () => {})')
-                    page.until('client.status.state === "connected"')
+                    page.until('client.status.state === "live"')
                 answers = page.run(
                     """
                   const answers = [];
@@ -143,7 +143,7 @@ class PageTests(BrowserTestCase):
         with Node() as node:
             page = self.client(node)
             page.run('client.subscribe("other", () => {})')
-            page.until('client.status.state === "connected"')
+            page.until('client.status.state === "live"')
             page.run("""
               window.done = 0;
               (async () => { for (let number = 0; number < 300; number += 1) { await client.publish("out", String(number)); done += 1; } })();
@@ -173,7 +173,7 @@ class PageTests(BrowserTestCase):
               client.subscribe("good", (event) => got.push(event));
             """)
             page.until("errors.length === 2")
-            page.until('client.status.state === "connected" && client.subscriptions.size === 1')
+            page.until('client.status.state === "live" && client.subscriptions.size === 1')
             page.until("[...client.subscriptions][0].cursor !== null")
             node.publish("good", "x")
             page.until("got.length === 1")
@@ -214,7 +214,7 @@ class PageTests(BrowserTestCase):
                     publish(20)
                     page.until("got.all.length === 80 && got.later.length === 40")
                     page.run("later.unsubscribe()")
-                    page.until('client.status.state === "connected"')
+                    page.until('client.status.state === "live"')
                     publish(20)
                     page.until("got.all.length === 100 && got.now.length === 40")
                     got = page.evaluate("got")
@@ -245,7 +245,7 @@ class PageTests(BrowserTestCase):
             page.run(
                 'window.got = []; window.subscription = client.subscribe("value/+", (event) => got.push([event.data, event.retained ?? false]), { retained: true })'
             )
-            page.until('subscription.cursor && client.status.state === "connected"')
+            page.until('subscription.cursor && client.status.state === "live"')
             node.publish("value/3", "live")
             page.until("got.length === 6")
             got = page.evaluate("got")
@@ -263,7 +263,7 @@ class PageTests(BrowserTestCase):
             """
             page = self.browser.open(node.url + EMPTY_PAGE)
             page.run(script)
-            page.until('client.status.state === "connected" && subscription.cursor')
+            page.until('client.status.state === "live" && subscription.cursor')
             received = []
             for round in range(4):
                 node.publish("stored", f"while here {round}")
@@ -303,7 +303,7 @@ class PageTests(BrowserTestCase):
                   window.client = connect(location.href, {{ transports: ["{transport}"] }});
                   client.subscribe("gap/#", (event) => got.push(event.data), {{ since: "earliest", onGap: (gap) => gaps.push(gap.reason) }});
                 """)
-                page.until('got.length === 1 && client.status.state === "connected"')
+                page.until('got.length === 1 && client.status.state === "live"')
                 node.kill()
                 delete_data(node)
                 node.start()

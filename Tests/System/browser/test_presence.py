@@ -64,7 +64,7 @@ class PresenceTests(BrowserTestCase):
                 + 'window.got = []; window.news = client.subscribe("news/1", (event) => got.push(event.data));'
             )
             # Only a subscription that has started can miss something.
-            page.until('room.members.has("page") && client.status.state === "connected" && news.cursor !== null')
+            page.until('room.members.has("page") && client.status.state === "live" && news.cursor !== null')
             page.run('dispatchEvent(new PageTransitionEvent("pagehide", { persisted: true }))')
             until(lambda: self.ids(node) == [], 30, "the page to leave")
             node.publish("news/1", "missed")

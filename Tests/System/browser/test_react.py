@@ -252,6 +252,27 @@ class ReactTests(BrowserTestCase):
                 page.until('client.status.state === "closed"')
                 self.assertEqual(page.console, [])
 
+    def test_live_state(self):
+        """JavaScript: useLiveState shows the current values, loses a deleted one, and never shows those of another filter"""
+        headers = {"Authorization": f"Bearer {self.everything}", "Content-Type": "text/plain"}
+        for name in "ab":
+            self.node.request("PUT", f"/v1/topics/lots/{name}", name, headers)
+        page = self.browser.open(f"{self.site}/hooks/ann")
+        page.run(f"""
+          window.client = connect("{self.node.url}", {{ token: "{self.everything}" }});
+          window.follow = (filter) => show({{ lots: () => useLiveState(client, filter, {{ decode: (text) => text.toUpperCase() }}) }});
+          window.shown = () => seen.lots.isComplete && [...seen.lots.values.values()].map(({{ data }}) => data).sort().join();
+          follow("lots/+");
+        """)
+        page.until("shown() === 'A,B'")
+        self.assertEqual(self.node.request("DELETE", "/v1/streams/lots/a", None, headers)[0], 204)
+        page.until("shown() === 'B'")
+        page.run("renders.length = 0; follow('lots/#/b')")
+        page.until("seen.lots.error?.name === 'InvalidRequestError'")
+        self.assertTrue(page.evaluate("renders.every(({ values, isComplete }) => values.size === 0 && !isComplete)"))
+        page.run("show({})")
+        page.until('client.status.state === "closed"')
+
     def test_history_after_gap(self):
         """JavaScript: after a gap, useHistory keeps its list until it has loaded what is stored, and shows nothing twice"""
         for number in range(8):

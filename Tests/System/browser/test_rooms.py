@@ -72,7 +72,7 @@ class RoomTests(BrowserTestCase):
         values = {"secret": SECRET.decode(), "transport": transport, "count": count, "together": together, "user": user}
         self.page = self.browser.open(f"{self.cluster.edges[0].url}/healthz")
         self.page.run(f"const {{ {', '.join(values)} }} = {json.dumps(values)}; {PAGE}")
-        self.page.until('client.status.state === "connected" && rooms.every((room) => room.cursor)', PATIENCE)
+        self.page.until('client.status.state === "live" && rooms.every((room) => room.cursor)', PATIENCE)
 
     def post(self, path, body):
         status, _, text = self.cluster.brokers[0].request("POST", path, json.dumps(body), ADMIN, timeout=PATIENCE)
@@ -103,10 +103,10 @@ class RoomTests(BrowserTestCase):
         self.take(7)
         self.publish_to_all()
         self.expect_all_rooms()
-        self.assertEqual(self.page.evaluate("states"), ["connecting", "connected"])
+        self.assertEqual(self.page.evaluate("states"), ["connecting", "catching-up", "live"])
         self.assertEqual(self.page.evaluate("[6, 7, 8].map((number) => asked[`ann/${number}`])"), [1, 2, 1])
         self.post("/v1/revocations", {"user": "ann", "before": "now"})
-        self.page.until('states.includes("waiting")', PATIENCE)
+        self.page.until('states.lastIndexOf("connecting") > 0', PATIENCE)
         self.publish_to_all()
         self.expect_all_rooms()
         self.assertEqual(self.page.evaluate("errors.length"), 1)
@@ -119,7 +119,7 @@ class RoomTests(BrowserTestCase):
         self.expect_all_rooms()
         self.assertEqual(self.page.evaluate(f"[6, 8, 2099].map((number) => asked[`{user}/${{number}}`])"), [1, 1, 1])
 
-        self.page.until('client.status.state === "connected"', PATIENCE)
+        self.page.until('client.status.state === "live"', PATIENCE)
         self.page.run("states.length = requests.length = 0; rooms[8].unsubscribe();")
         self.page.until("requests.length > 0", PATIENCE)
         self.assertEqual(self.page.evaluate("requests.splice(0)"), [f"{user}/0"])

@@ -28,7 +28,7 @@ SUBSCRIBE = """
 
 def subscribe(page, filters='"page/#"', options="{}", client="{}"):
     page.run(SUBSCRIBE % (client, filters, options))
-    page.until('client.status.state === "connected" && subscription.cursor !== null')
+    page.until('client.status.state === "live" && subscription.cursor !== null')
 
 
 class SubscribingTests(BrowserTestCase):
@@ -178,7 +178,7 @@ class SubscribingTests(BrowserTestCase):
             subscribe(page, client=f'{{ transports: ["{transport}"] }}')
             self.check(page, self.publish_through_restarts(node))
             states = page.evaluate("states")
-            self.assertGreater(states.count(f"connected {transport}"), 1, states)
+            self.assertGreater(states.count(f"live {transport}"), 1, states)
             self.assertEqual(page.evaluate("gaps"), [])
 
     def test_websocket(self):
@@ -219,7 +219,7 @@ class SubscribingTests(BrowserTestCase):
                   window.client = connect(location.href, {{ transports: ["{transport}"] }});
                   window.subscription = client.subscribe("page/#", (event) => got.push(event), {{ cursor }});
                 """)
-                page.until('client.status.state === "connected"')
+                page.until('client.status.state === "live"')
             self.check(page, numbers)
 
     # -- Without WebSocket

@@ -1,12 +1,16 @@
-"""The tutorials for FastAPI and Django work in a browser, with their own commands."""
+"""The tutorials and the guide on live cursors work in a browser, with their own commands."""
 
+import concurrent.futures
 import json
+import secrets
 import urllib.request
 
 from harness import javascript
+from harness.access import create_token
 from harness.browser import BrowserTestCase
+from harness.clients import website
 from harness.documents import PAGE_PORT, Document, blocks
-from harness.node import ROOT, free_port, until
+from harness.node import ROOT, Node, free_port, until
 
 TUTORIALS = ROOT / "docs" / "tutorials"
 PATIENCE = 60  # seconds
@@ -132,3 +136,92 @@ client = Client(); client.force_login(ann); print(client.session.session_key)'""
         self.shows(page, LINES, "earlier")
         manage(f"""shell -c '{imports}; notify(User.objects.get(username="ann"), "<b>new</b>")'""")
         self.shows(page, LINES, "<b>new</b>|earlier")
+
+    def test_auction(self):
+        """The auction shows bids and watchers, lets one of equal bids win, and is right again after the node was killed"""
+
+        def run(command):
+            process, output = guide.start(command)
+            self.assertEqual(process.wait(PATIENCE), 0, guide.text(output))
+
+        def start_node(command):
+            process, _ = guide.start(command.replace("tidings serve", "exec tidings serve"))
+            wait_for(f"http://127.0.0.1:{guide.port}/readyz")
+            return process
+
+        def bid(user):
+            url = f"http://127.0.0.1:{port}/bid?user={user}&lot=lots/clock&price=200"
+            with urllib.request.urlopen(url, b"", PATIENCE) as response:
+                return response.read().decode()
+
+        guide = self.enterContext(Document(TUTORIALS / "auction.md"))
+        port = guide.ports[PAGE_PORT] = str(free_port())
+        guide.variables["TIDINGS_MQTT"] = "off"
+        for block in guide.blocks:
+            if block.words:
+                guide.write(block)
+        (guide.directory / "node_modules").symlink_to(javascript.install(type(self)) / "node_modules")
+        serve, list_lots, application, withdraw = ("\n".join(each.lines) for each in guide.blocks if each.kind == "sh")
+        node = start_node(serve)
+        run(list_lots)
+        guide.start(application)
+        wait_for(f"http://127.0.0.1:{port}/")
+
+        banner, hall, answer = (
+            f'document.getElementById("{name}").textContent' for name in ("banner", "hall", "answer")
+        )
+        ann, bob = pages = [self.browser.open(f"http://127.0.0.1:{port}/?user={user}") for user in ("ann", "bob")]
+        self.shows(ann, LINES, "Mantel clock: 100 (no bid) Bid 110|Blue vase: 40 (no bid) Bid 50")
+        self.shows(ann, hall, "ann, bob")
+        ann.run('document.querySelector("button").click()')
+        self.shows(ann, answer, "You are the highest bidder.")
+        self.shows(bob, LINES, "Mantel clock: 110 (ann) Bid 120|Blue vase: 40 (no bid) Bid 50")
+
+        with concurrent.futures.ThreadPoolExecutor(6) as pool:
+            answers = dict(zip("uvwxyz", pool.map(bid, "uvwxyz")))
+        (winner,) = (user for user, text in answers.items() if text != "Too late: the price is 200.")
+
+        node.kill()
+        node.wait()
+        self.shows(bob, banner, "Connecting… The prices may be old.")
+        start_node(serve.splitlines()[-1])
+        run(withdraw)
+        for page in pages:
+            self.shows(page, LINES, f"Mantel clock: 200 ({winner}) Bid 210")
+            self.shows(page, banner, "")
+            self.assertEqual(page.console, [])
+
+    def test_cursors(self):
+        """A pointer that moves 60 times a second under the guide's limits never jumps back, and ends at its last place"""
+        guide = self.enterContext(Document(ROOT / "docs/guides/cursors.md"))
+        secret = secrets.token_hex(32)
+        (guide.directory / "secret").write_text(secret)
+        for block in guide.blocks:
+            guide.write(block)
+        options = ("--jwt-secret-file", guide.directory / "secret", "--access", guide.directory / "rules")
+        node = self.enterContext(Node(*map(str, options)))
+        board = (guide.directory / "board.html").read_text().replace(f"127.0.0.1:{guide.port}", node.address)
+
+        def open_board(user):
+            def serve(request):
+                if request.startswith("/token"):
+                    return 200, {}, create_token(secret.encode(), user, 600)
+                return 200, {"Content-Type": "text/html"}, board
+
+            return self.browser.open(self.enterContext(website(serve)).url)
+
+        # Only the page in front has exact timers.
+        watcher, mover = open_board("bob"), open_board("ann")
+        watcher.until('[...document.querySelectorAll("mark")].some((each) => each.textContent === "ann")')
+        watcher.run("""
+          const pointer = [...document.querySelectorAll("mark")].find((each) => each.textContent === "ann");
+          window.places = [];
+          new MutationObserver(() => places.push(parseInt(pointer.style.left))).observe(pointer, { attributes: true });""")
+        mover.run("""
+          for (let clientX = 1; clientX <= 90; clientX++) {
+            dispatchEvent(new PointerEvent("pointermove", { clientX, clientY: 5 }));
+            await new Promise((resolve) => setTimeout(resolve, 1000 / 60));
+          }""")
+        watcher.until("places.at(-1) === 90", PATIENCE)
+        places = watcher.evaluate("places")
+        self.assertEqual((places, mover.console), (sorted(places), []))

@@ -33,7 +33,7 @@ class WakingTests(BrowserTestCase):
         self.browser.close_pages()
         page = self.browser.open(f"{self.proxy.url}/healthz")
         page.run(PAGE % transport)
-        page.until("client.status.state === 'connected' && subscription.cursor")
+        page.until("client.status.state === 'live' && subscription.cursor")
         return page
 
     def test_dead_path(self):
@@ -63,13 +63,13 @@ class WakingTests(BrowserTestCase):
                 self.assertLess(page.evaluate("gotAt - wokeAt"), CURRENT_WITHIN)
 
     def test_status(self):
-        """Without any network, the status stops saying `connected` after the first evidence, on every transport"""
+        """Without any network, the status stops saying `live` after the first evidence, on every transport"""
         for transport in javascript.transports():
             with self.subTest(transport):
                 page = self.open(transport)
                 self.proxy.is_silent = True
                 page.run("dispatchEvent(new Event('offline'))")
-                page.until("states.includes('waiting')", 7)
+                page.until("states.at(-1) === 'connecting'", 7)
 
     def test_healthy_websocket(self):
         """In 100 wakes of every kind, a healthy WebSocket is asked each time, and never replaced"""
@@ -86,4 +86,4 @@ class WakingTests(BrowserTestCase):
             page.until(f"pongs > {number}")
         self.node.publish("phone", "last")
         page.until("got.length === 1")
-        self.assertEqual(page.evaluate("[sockets, states]"), [1, ["connecting", "connected"]])
+        self.assertEqual(page.evaluate("[sockets, states]"), [1, ["connecting", "catching-up", "live"]])

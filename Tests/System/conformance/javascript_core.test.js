@@ -6,6 +6,7 @@ import { Cursor, notesOf } from "../../../Sources/Clients/JavaScript/src/core/cu
 import { Dispatcher, itemsOfPage } from "../../../Sources/Clients/JavaScript/src/core/dispatcher.js";
 import { matches } from "../../../Sources/Clients/JavaScript/src/core/filters.js";
 import { maximumWaitingEvents, Reader } from "../../../Sources/Clients/JavaScript/src/core/reader.js";
+import { UnstoredTimes } from "../../../Sources/Clients/JavaScript/src/transports/longpoll.js";
 
 const at = (...offsets) => `v1~c${offsets.map((offset, shard) => `~${shard}.${offset}`).join("")}`;
 const message = (topic, position) => ({ topic, position });
@@ -111,6 +112,18 @@ test("what does not fit into the buffer of a joining reader is left to its polls
     dispatcher.receive({ op: "event", event: message("a", `0.${offset}`) }, [reader]);
   }
   assert.deepEqual([reader.isBehindStream, reader.got], [true, []]);
+});
+
+test("a long-poll does not repeat the unstored messages of an earlier one, unless a clock was set back", () => {
+  const times = new UnstoredTimes();
+  const poll = (...list) => {
+    const events = list.map((data) => ({ topic: "a", stored: false, time: new Date(data).toISOString(), data }));
+    return times.withoutRepeats(events).map(({ data }) => data);
+  };
+  assert.deepEqual(
+    [poll(9_000, 9_000, 9_010), poll(9_000, 9_010, 9_020), poll(1)],
+    [[9_000, 9_000, 9_010], [9_020], [1]],
+  );
 });
 
 // -- Random courses

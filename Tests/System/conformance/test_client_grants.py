@@ -54,7 +54,7 @@ class GrantTests(unittest.TestCase):
         js = self.enterContext(NodeJS(self.project))
         js.run(f"const [url, secret, user, transport] = {[self.node.url, SECRET, user, transport]}; {PRELUDE}")
         self.addCleanup(js.run, "client.close()")
-        js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
+        js.until("all.every(({ cursor }) => cursor) && client.status.state === 'live'", PATIENCE)
         return js
 
     def revoke(self, user, topic):
@@ -99,7 +99,7 @@ class GrantTests(unittest.TestCase):
                 """),
                     [203],
                 )
-                js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
+                js.until("all.every(({ cursor }) => cursor) && client.status.state === 'live'", PATIENCE)
                 js.run(
                     "await client.publish(`${user}/own/in`, 'needs a grant'); await client.publish(`${user}/199`, 'has one')"
                 )
@@ -119,7 +119,7 @@ class GrantTests(unittest.TestCase):
                   taken.add(`${user}/0`);
                   globalThis.sidebar = client.subscribe(Array.from({ length: 20 }, (_, number) => `${user}/${number}`), hear);
                 """)
-                js.until("sidebar.cursor && client.status.state === 'connected'", PATIENCE)
+                js.until("sidebar.cursor && client.status.state === 'live'", PATIENCE)
                 js.run("taken.add(`${user}/7`)")
                 self.revoke(user, f"{user}/7")
                 sent = []
@@ -154,17 +154,17 @@ class GrantTests(unittest.TestCase):
                   globalThis.refusals = 0;
                   globalThis.fetch = (...request) => send(...request).then((response) => ((refusals += response.status === 403), response));
                 """)
-                js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
+                js.until("all.every(({ cursor }) => cursor) && client.status.state === 'live'", PATIENCE)
                 js.run("taken.add(`${user}/lost`)")
                 self.revoke(user, f"{user}/lost")
-                js.until("errors.length === 1 && client.status.state === 'connected'", PATIENCE)
+                js.until("errors.length === 1 && client.status.state === 'live'", PATIENCE)
                 # The stream and the refused filter, each before and after the renewal of the credentials.
                 self.assertLessEqual(js.evaluate("refusals"), 4)
 
                 # The node stops examining grants after 16 bad ones.
                 js.run("for (let number = 0; number < 20; number++) forged.add(`${user}/${number}`)")
                 self.revoke(user, f"{user}/#")
-                js.until("errors.length >= 21 && client.status.state === 'connected'", PATIENCE)
+                js.until("errors.length >= 21 && client.status.state === 'live'", PATIENCE)
                 self.node.publish(f"{user}/97", "kept", ADMIN)
                 js.until("heard.length > 0", PATIENCE)
                 self.assertCountEqual(
@@ -172,7 +172,7 @@ class GrantTests(unittest.TestCase):
                 )
 
     def test_reported_failures(self):
-        """JavaScript: each failure of `grants` or `token` reaches onError, and all that wait try again together"""
+        """JavaScript: each failure of `grants` or `token` reaches onError, and the topics of a failed call are then asked for separately"""
         js = self.open("gus", "websocket")
         js.run("""
           broken.add("gus/a");
@@ -186,8 +186,8 @@ class GrantTests(unittest.TestCase):
         js.run("broken.clear()")
         js.until("all.every(({ cursor }) => cursor) && room.count === 1", PATIENCE)
         self.assertEqual(
-            js.evaluate("[[...told], errors, calls.every(({ length }) => length === 3)]"),
-            [["gus/a UnavailableError", "gus/c UnavailableError"], [], True],
+            js.evaluate("[[...told], errors, calls.map(({ length }) => length).slice(0, 4)]"),
+            [["gus/a UnavailableError", "gus/c UnavailableError"], [], [3, 1, 1, 1]],
         )
         self.assertEqual(
             js.evaluate("warnings.splice(0)"),

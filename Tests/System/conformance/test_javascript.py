@@ -61,7 +61,7 @@ class JavaScriptTestCase(unittest.TestCase):
 
     def subscribe(self, topic, options="{}"):
         self.each(f"record.subscription = client.subscribe('{topic}', keep, {options})")
-        self.expect("client.status.state === 'connected' && record.subscription.cursor !== null", True)
+        self.expect("client.status.state === 'live' && record.subscription.cursor !== null", True)
 
 
 class ClientTests(JavaScriptTestCase):
@@ -94,6 +94,45 @@ class ClientTests(JavaScriptTestCase):
         finally:
             self.js.process.send_signal(signal.SIGCONT)
         self.expect("[got, record.gaps]", [["first", "first", "last", "last"], ["room/gone deleted", "room/+ deleted"]])
+
+    def test_cursor_with_added_rooms(self):
+        """JavaScript: rooms that were added one by one have one cursor, and in a handler it lies after the message"""
+        self.js.run(f"open('{self.node.url}')")
+        self.each("""
+          record.rooms = client.subscribe([], ({ data }, { cursor }) => got.push(data) && (record.cursor ??= cursor));
+          for (const room of ["a", "b"]) await record.rooms.add(`joined/${room}`);
+          await record.rooms.add("joined/+");
+          record.rooms.remove("joined/+");
+        """)
+        for room in "ab":
+            self.node.publish(f"joined/{room}", room)
+            self.expect("got.at(-1)", room)
+        self.each("client.subscribe(record.rooms.filters, keep, { cursor: record.cursor })")
+        self.expect("got", ["a", "b", "b"])
+
+    def test_state_beside_quiet_subscription(self):
+        """JavaScript: a deletion makes a state load once more, although a quiet subscription is behind on the same stream"""
+        node = self.enterContext(Node())
+        for name in "ab":
+            node.request("PUT", f"/v1/topics/lots/{name}", name)
+        self.js.run(f"open('{node.url}')")
+        self.subscribe("quiet")
+        self.each(
+            "await client.state('lots/+', ({ isComplete, values }) => got.push(`${isComplete} ${values.size}`)).whenComplete()"
+        )
+        self.assertEqual(node.request("DELETE", "/v1/streams/lots/a")[0], 204)
+        self.expect("got.at(-1)", "true 1")
+        # This value arrives on the stream that the reload has opened.
+        node.request("PUT", "/v1/topics/lots/c", "c")
+        self.expect("got", ["true 2", "false 2", "true 1", "true 2"])
+
+    def test_time_to_live_after_sleep(self):
+        """JavaScript: a state asks the node again after the device has slept, because its timers have stood still"""
+        self.node.request("PUT", "/v1/topics/sleeping", "value", {"Tidings-TTL": "1h"})
+        self.js.run(f"open('{self.node.url}')")
+        self.each("await client.state('sleeping', ({ isComplete }) => got.push(isComplete)).whenComplete()")
+        self.js.run("const now = Date.now; Date.now = () => now() + 10_000")
+        self.expect("got", [True, False, True])
 
     def test_cursor_in_first_page(self):
         """JavaScript: a program that saves the cursor in its handler and stops there gets exactly the rest later"""
@@ -214,7 +253,7 @@ class ClientTests(JavaScriptTestCase):
         node.publish("a", "2")
         self.expect("got", [1, "2"])
         self.assertEqual(
-            self.js.evaluate("clients[0].statuses.find(({ state }) => state === 'waiting').retryIn"),
+            self.js.evaluate("clients[0].statuses.find(({ retryIn }) => retryIn !== undefined).retryIn"),
             self.js.evaluate("drain"),
         )
 
@@ -365,7 +404,7 @@ class TokenTests(JavaScriptTestCase):
         self.node.get("/v1/events?topic=renewed", {"Authorization": f"Bearer {first}", "Accept": "text/event-stream"})
         self.publish("renewed", "later")
         self.expect("got", ["later"])
-        self.expect("statuses.map(({ state }) => state)", ["connecting", "connected"])
+        self.expect("statuses.map(({ state }) => state)", ["connecting", "catching-up", "live"])
         self.expect("[record.asked, refusals]", [2, 0])
 
     def test_granted_later(self):
@@ -376,7 +415,7 @@ class TokenTests(JavaScriptTestCase):
         self.each("client.subscribe('new', keep); client.presence('room', undefined, { enter: true })")
         self.expect("errors.sort()", ["new ForbiddenError", "room ForbiddenError"])
         self.assertEqual(self.each("return failure(client.publish('out', ''))"), ["ForbiddenError"] * 3)
-        self.expect("client.status.state", "connected")
+        self.expect("client.status.state", "live")
         self.each("statuses.length = errors.length = 0")
 
         def grant(topic):
@@ -401,7 +440,8 @@ class TokenTests(JavaScriptTestCase):
         self.open(None)
         self.each("client.subscribe('late', keep, { since: 'earliest' })")
         self.expect(
-            "statuses.find(({ state }) => state === 'waiting')?.error.message", "The function 'token' has failed: down"
+            "statuses.find(({ retryIn }) => retryIn !== undefined)?.error.message",
+            "The function 'token' has failed: down",
         )
         self.issue(self.token("late"))
         self.publish("late", "here")

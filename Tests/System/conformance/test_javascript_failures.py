@@ -49,7 +49,7 @@ class FailureTests(unittest.TestCase):
           await new Promise(setImmediate);
           got.length = errors.length = statuses.length = 0;
           globalThis.subscription = open("{transport}").subscribe("{topic}", keep, {options});""")
-        self.js.until("subscription.cursor && client.status.state === 'connected'")
+        self.js.until("subscription.cursor && client.status.state === 'live'")
 
     def test_hanging_load(self):
         """JavaScript: a `load` that hangs is aborted, reported and repeated, and its late result is ignored"""
@@ -110,10 +110,10 @@ class FailureTests(unittest.TestCase):
                 self.subscribe(transport, f"portal/{transport}")
                 self.js.run("portal = true; statuses.length = 0; client.checkConnection()")
                 self.js.until(
-                    "statuses.filter((status) => /^waiting .* not a Tidings node.*login/.test(status)).length > 1"
+                    "statuses.filter((status) => /^connecting .* not a Tidings node.*login/.test(status)).length > 1"
                 )
                 self.node.publish(f"portal/{transport}", "meanwhile")
-                self.assertNotIn("connected", self.js.run("portal = false; return statuses"))
+                self.assertNotIn("live", self.js.run("portal = false; return statuses"))
                 self.js.until("got.length === 1")
                 self.assertEqual(self.js.evaluate("errors"), [])
 
@@ -145,27 +145,6 @@ class FailureTests(unittest.TestCase):
             self.js.run("fetch = undefined; try { open('sse'); } catch ({ message }) { return message; }"),
         )
 
-    def test_listed_refusal(self):
-        """JavaScript: a subscription drops exactly the filters that a refusal lists, without searching for them"""
-        self.js.run("""
-          const send = fetch;
-          Object.assign(globalThis, { refused: [], requests: [] });
-          globalThis.fetch = (url, init) => {
-            const filters = new URL(url).searchParams.getAll("topic");
-            const topics = filters.filter((filter) => refused.includes(filter));
-            if (filters.length > 0) requests.push(filters.length);
-            return topics.length > 0 ? Response.json({ detail: "No.", topics }, { status: 403 }) : send(url, init);
-          };
-          refused.push("r/3");
-          const filters = Array.from({ length: 20 }, (_, number) => `r/${number}`);
-          globalThis.subscription = open("sse").subscribe(filters, keep, { onError: ({ topics }) => errors.push(topics) });""")
-        self.js.until("client.status.state === 'connected'")
-        self.js.run("refused.push('r/5', 'r/7'); client.checkConnection()")
-        self.js.until("errors.length === 2 && client.status.state === 'connected'")
-        self.assertEqual(
-            self.js.evaluate("[errors, requests]"), [[["r/3"], ["r/5", "r/7"]], [20, 19, 19, 19, 2, 17, 17]]
-        )
-
     def test_load_beside_a_quiet_subscription(self):
         """JavaScript: a subscription that has loaded after a gap does not get it again because a quiet one is behind"""
         for transport in self.transports:
@@ -175,14 +154,16 @@ class FailureTests(unittest.TestCase):
                 self.js.run(
                     "globalThis.loaded = client.subscribe('gone', keep, { load: ({ now }) => (loads++, now()) })"
                 )
-                self.js.until("loaded.cursor && client.status.state === 'connected'")
+                self.js.until("loaded.cursor && client.status.state === 'live'")
                 self.js.run("portal = true")
                 node.kill()
                 node.start()
                 node.publish("gone", "unread")
                 self.assertEqual(node.request("DELETE", "/v1/streams/gone")[0], 204)
                 self.js.run("portal = false")
-                self.js.until("loads > 1 && loaded.reader?.cursor && client.status.state === 'connected'", 30)
+                self.js.until(
+                    "loads > 1 && loaded.stays.get('gone').branch?.reader.cursor && client.status.state === 'live'", 30
+                )
                 node.publish("gone", "new")
                 self.js.until("got.length > 0")
                 self.assertEqual(self.js.run("client.close(); return [got, loads]"), [["new"], 2])
@@ -227,8 +208,8 @@ class FailureTests(unittest.TestCase):
           }}
           return Promise.all(Array.from({{ length: 1_000 }}, () => new Promise((resolve) => {{
             const each = connect(address, {{ WebSocket: Deaf, onStatus({{ state, retryIn }}) {{
-              if (state === "connected") each.checkConnection();
-              if (state === "waiting") (resolve(retryIn), each.close());
+              if (state === "catching-up") each.checkConnection();
+              if (retryIn !== undefined) (resolve(retryIn), each.close());
             }} }});
             each.subscribe("crowd", keep);
           }})));""")

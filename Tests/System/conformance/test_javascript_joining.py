@@ -162,7 +162,7 @@ class JoiningTests(unittest.TestCase):
         )
 
     def test_late_answer(self):
-        """JavaScript: an answer that arrives while the client closes does not make its status `connected`"""
+        """JavaScript: an answer that arrives while the client closes does not make its status `live`"""
         self.assertEqual(
             self.js.run("""
           const polling = connect(client.base, { transports: ["longpoll"] });

@@ -158,7 +158,7 @@ class ServerTests(ServerTestCase):
             "server.members('hall').then(({ count, members }) => count === 1 && members[0].id === 'cy')", PATIENCE
         )
         self.assertEqual(self.js.evaluate("server.disconnect('cy')"), {"connections": 1, "missing": []})
-        self.js.until("states.includes('waiting') && states.at(-1) === 'connected'", PATIENCE)
+        self.js.until("states.lastIndexOf('connecting') > 0 && states.at(-1) === 'live'", PATIENCE)
         self.js.run("await connect(url, { token: await createToken(secret, 'root', { admin: true }) }).signOut('cy')")
         self.assertEqual(self.js.until("errors[0]", PATIENCE), "AuthenticationError")
 
@@ -390,7 +390,7 @@ class RecipeTests(ServerTestCase):
           asked.length = 0;
           globalThis.sidebar = client.subscribe(["rooms/7", "rooms/8"], ({ data }) => heard.push(data), { onError: ({ topics }) => lost.push(...topics) });
         """)
-        self.js.until("sidebar.cursor && client.status.state === 'connected'", PATIENCE)
+        self.js.until("sidebar.cursor && client.status.state === 'live'", PATIENCE)
         self.assertEqual(self.js.evaluate("asked"), ["/api/token", "/api/grants"])
         self.js.run("await api('rooms/7/leave', {}); await api('rooms/8/messages', { text: 'still here' })")
         self.js.until("heard.length > 0 && lost.length > 0", PATIENCE)

@@ -11,7 +11,7 @@ import {
   type TidingsEvent,
   TopicClosedError,
 } from "tidings";
-import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
+import { useHistory, useLiveState, usePresence, useRun, useSubscription } from "tidings/react";
 import { connect as connectServer, createGrants, createToken, Piece } from "tidings/server";
 
 declare const process: { argv: string[] };
@@ -73,6 +73,17 @@ export function useAll(): [number, string | undefined, Promise<void>] {
     usePresence<string>(null, null).members[0].data,
     useRun(client, "typed/run", { timeout: 1 }).stop(),
   ];
+}
+
+export function useCups(): number | undefined {
+  return useLiveState(client, "typed/+", { decode: (data) => data as Order }).values.get("typed/1")?.data.cups;
+}
+
+export async function addCup(): Promise<string> {
+  const { values } = await client.state<Order>("typed/+", (_, { removed }) => removed[0].length).whenComplete();
+  const { value, version } = await client.get<Order>("typed/1");
+  await client.set("typed/1", { cups: (value?.data.cups ?? values.size) + 1 }, { ifMatch: version });
+  return client.subscribe([], () => {}).add("typed/2", { last: 5 });
 }
 
 export function useOlder(): Promise<void> | false {

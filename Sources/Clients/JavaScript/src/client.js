@@ -1,9 +1,8 @@
 // The client: it builds the parts, and passes each call to the one that does it. tidings.d.ts describes the calls.
 
 import { Connection } from "./connection/connection.js";
-import { filtersOf } from "./core/filters.js";
 import { Grants, Token } from "./credentials.js";
-import { decodeEvent } from "./encoding.js";
+import { clearedType, decodeEvent } from "./encoding.js";
 import { HTTP } from "./http.js";
 import { checkPlatform, originOf } from "./platform.js";
 import { Publisher } from "./publishing/publisher.js";
@@ -11,6 +10,7 @@ import { iterateEvents, readHistory } from "./reading.js";
 import { Registry } from "./registry.js";
 import { Room } from "./room.js";
 import { iterateRun } from "./runs.js";
+import { State } from "./state.js";
 import { Subscription } from "./subscription.js";
 
 /** @type {typeof Public.connect} */
@@ -26,24 +26,33 @@ export class Client {
   #publisher;
 
   /**
-   * @param {string | URL} url
+   * @param {Public.Addresses} url
    * @param {Public.ClientOptions} options
    */
   constructor(url = globalThis.location?.href, options = {}) {
     checkPlatform();
-    this.base = originOf(url);
+    const addresses = [url].flat();
     this.options = options;
     const onFailure = (error) => this.#registry.reportCredentialsFailure(error);
     const token = new Token(options.token, { onFailure, onChange: () => this.#connection.socket?.sendToken() });
     const grants = new Grants(options.grants, token, {
       onFailure,
       onWait: (error) => this.#connection.setStatus({ error }),
-      topicsInUse: () => filtersOf(this.#registry.all),
+      topicsInUse: () => this.#registry.filters,
     });
-    const http = new HTTP(this.base, options, token, grants);
+    const http = new HTTP(
+      [...new Set((addresses.length > 0 ? addresses : [""]).map(originOf))],
+      options,
+      token,
+      grants,
+    );
     this.#registry = new Registry(
-      { options, http, grants },
-      { onChange: () => this.#connection.update(), areStartsCheap: () => this.#connection.socket !== null },
+      { options, http, token, grants },
+      {
+        onChange: () => this.#connection.update(),
+        areStartsCheap: () => this.#connection.socket !== null,
+        lastError: () => this.status.error,
+      },
     );
     this.#context = { options, http, token, grants, registry: this.#registry };
     this.#connection = new Connection(this.#context);
@@ -58,12 +67,18 @@ export class Client {
   subscribe(filters, handler, options = {}) {
     this.#open();
     const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
-    if (!options.signal?.aborted) this.#registry.addSubscription(subscription);
+    if (options.signal?.aborted) subscription.lifetime.end();
+    else this.#registry.addSubscription(subscription);
     return subscription;
   }
 
+  state(filter, handler, options = {}) {
+    if (typeof filter !== "string") throw new TypeError("A state has one filter, such as 'lots/+'.");
+    return new State(this, filter, handler, options);
+  }
+
   events(filters, options = {}) {
-    return iterateEvents(this, filters, options);
+    return iterateEvents(this, this.#registry, filters, options);
   }
 
   history(topic, options = {}) {
@@ -76,6 +91,25 @@ export class Client {
 
   publish(topic, data, options = {}) {
     return this.#publisher.publish(topic, data, options);
+  }
+
+  /**
+   * @param {Public.Abortable} options
+   * @returns {Promise<any>}
+   */
+  get(topic, options = {}) {
+    const { http } = this.#context;
+    return http.retry((signal) => http.currentValue(topic, signal), options.signal);
+  }
+
+  set(topic, data, options = {}) {
+    return this.publish(topic, data, { ...options, retain: true });
+  }
+
+  /** @param {Public.ClearOptions} options */
+  clear(topic, options = {}) {
+    const { ifMatch, key, signal } = options;
+    return this.publish(topic, undefined, { type: clearedType, ifMatch, key, signal });
   }
 
   /** @param {Public.Abortable} options */
@@ -113,6 +147,11 @@ export class Client {
   }
 
   // -- For the other files of this package, and for its tests. These are not public.
+
+  /** The address that it uses now. */
+  get base() {
+    return this.#context.http.origin;
+  }
 
   get subscriptions() {
     return this.#registry.subscriptions;

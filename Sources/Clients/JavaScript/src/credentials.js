@@ -49,6 +49,18 @@ export class Token {
     return this.current === refused ? this.renew() : this.current;
   }
 
+  /** Asks for a token that is newer than a refusal, and returns whether the application has answered. */
+  async renewAfterRefusal() {
+    try {
+      // A token that is already on its way may be older than the permission.
+      await this.get();
+      await this.renew();
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
   /** The node has refused this token, so the next request asks for a new one. */
   discard(refused) {
     if (this.current === refused) this.#renewAt = 0;
@@ -81,8 +93,6 @@ export class Token {
 
 /** The grants for single topics. An `action` is "subscribe" or "publish". */
 export class Grants {
-  /** How often a grant has been replaced by a different one. */
-  changes = 0;
   #source;
   #token;
   #listener;
@@ -127,21 +137,13 @@ export class Grants {
 
   /**
    * Asks about these topics. Those that are requested together, such as the rooms of a sidebar, share one call.
-   * An error lists the topics that got no answer in `withoutGrant`.
    */
   async load(topics, action) {
     if (topics.length === 0) return;
     await this.#token.get();
-    const withoutGrant = [];
-    let failure;
-    const calls = this.#needing(topics, action).map((topic) =>
-      (this.#loading.get(topic) ?? this.#enqueue(topic)).catch((error) => {
-        failure = error;
-        withoutGrant.push(topic);
-      }),
-    );
-    await Promise.all(calls);
-    if (failure) throw copyOf(failure, { outcome: "refused", withoutGrant });
+    const calls = this.#needing(topics, action).map((topic) => this.#loading.get(topic) ?? this.#enqueue(topic));
+    const failure = (await Promise.all(calls.map((call) => call.catch((error) => error)))).find(Boolean);
+    if (failure) throw copyOf(failure, { outcome: "refused" });
   }
 
   /** Asks about the topics that are missing. As with the token, old grants may be valid while the application is down. */
@@ -179,10 +181,6 @@ export class Grants {
   /** The node has refused these grants, so the next request asks for new ones. */
   discard(topics) {
     for (const topic of topics) Object.assign(this.#known.get(topic) ?? {}, { staleAt: 0, dueAt: 0 });
-  }
-
-  forget(topics) {
-    for (const topic of topics) this.#known.delete(topic);
   }
 
   /** A filter with wildcards has no grant, and a topic that the user's token allows needs none. */
@@ -243,7 +241,6 @@ export class Grants {
     // The clock of this device may be wrong, so only the length of the grant's life counts.
     const { iat, exp } = claimsOf(token);
     const life = token ? 1000 * Math.max(1, Math.min(longestGrantSeconds, exp - iat || longestGrantSeconds)) : Infinity;
-    if (token !== (this.#known.get(topic)?.token ?? "")) this.changes += 1;
     this.#known.set(topic, { token, staleAt: Date.now() + life * 0.5, dueAt: Date.now() + life * 0.75 });
   }
 
@@ -252,7 +249,7 @@ export class Grants {
     const used = new Set(this.#listener.topicsInUse());
     const unused = [...this.#known.keys()].filter((topic) => !used.has(topic));
     // The newest ones may be for requests that are about to be sent.
-    this.forget(unused.slice(0, -maximumUnusedGrants / 2));
+    for (const topic of unused.slice(0, -maximumUnusedGrants / 2)) this.#known.delete(topic);
     this.#capacity = this.#known.size + maximumUnusedGrants / 2;
   }
 }

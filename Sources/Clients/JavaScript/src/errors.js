@@ -30,6 +30,16 @@ export class QueueFullError extends TidingsError {
   name = "QueueFullError";
 }
 
+/** A filter has more current values than the client may hold. */
+export class TooLargeError extends TidingsError {
+  name = "TooLargeError";
+}
+
+/** The function `decode` has rejected the value of one topic. */
+export class InvalidValueError extends TidingsError {
+  name = "InvalidValueError";
+}
+
 /** The node has rejected a request, and would reject it again. `problem` contains the reason. */
 export class RefusedError extends TidingsError {
   name = "RefusedError";
@@ -73,7 +83,6 @@ const statusOfCode = {
   unauthorized: 401,
   forbidden: 403,
   "grant-refused": 403,
-  "topic-closed": 409,
   "precondition-failed": 412,
   overloaded: 429,
   "too-many-connections": 429,
@@ -86,7 +95,7 @@ const statusOfCode = {
 const errorOfStatus = {
   401: AuthenticationError,
   403: ForbiddenError,
-  409: TopicClosedError,
+  409: ConflictError,
   410: PositionGoneError,
   412: ConflictError,
 };
@@ -95,8 +104,9 @@ const errorOfStatus = {
 export function errorOf(problem) {
   const status = problem.status ?? statusOfCode[problem.code] ?? 400;
   const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
+  const Refusal = problem.code === "topic-closed" ? TopicClosedError : (errorOfStatus[status] ?? InvalidRequestError);
   const error = isFinal
-    ? new (errorOfStatus[status] ?? InvalidRequestError)(problem)
+    ? new Refusal(problem)
     : new UnavailableError(problem.detail || problem.title || `status ${status}`);
   return Object.assign(error, { problem, outcome: problem.outcome }, delayOf(problem.retryAfter));
 }
@@ -111,6 +121,12 @@ export function limitBeyond(timeLeft, { problem, outcome, message }) {
   const retryAfter = problem?.retryAfter;
   if (!(retryAfter * 1000 > timeLeft)) return null;
   return Object.assign(new LimitError(message), { problem, outcome, retryAfter });
+}
+
+export function tooLargeError(topics, maxBytes) {
+  const limit = maxBytes % (1 << 20) === 0 ? `${maxBytes / (1 << 20)} MiB` : `${maxBytes} bytes`;
+  const error = new TooLargeError(`The values of '${topics}' need more than ${limit}. Use a narrower filter.`);
+  return Object.assign(error, { topics });
 }
 
 /** Returns a copy with more fields, because several calls or subscriptions can fail with one error. */

@@ -1,6 +1,6 @@
 // Requests to the node: credentials, retries, and errors that name their cause.
 
-import { decodePage } from "./encoding.js";
+import { decodePage, decodeValue } from "./encoding.js";
 import {
   AddressError,
   AuthenticationError,
@@ -21,7 +21,6 @@ export const defaultRetryFor = 60_000;
 export const probeTimeout = 1_500;
 const requestTimeout = 28_000; // for one attempt
 const longestURL = 1_800; // characters; longer requests use POST
-const maximumGrantsInHeader = 8;
 const connectionsPerHost = 6; // that a browser keeps
 const secondProbeDelay = 300;
 const eventStreamType = "text/event-stream";
@@ -30,6 +29,7 @@ const eventsPerPoll = 1_000_000; // so that only its size of 1 MiB ends a page
 export class HTTP {
   /** Once a node has answered, a wrong answer is more likely from a proxy or a captive portal than a wrong address. */
   hasReachedNode = false;
+  #origins;
   #options;
   #token;
   #grants;
@@ -37,37 +37,43 @@ export class HTTP {
   #probe = null;
   #attempts = new Set(); // the scopes of the requests that are under way, and will be repeated if they fail
 
-  constructor(origin, options, token, grants) {
-    this.origin = origin;
+  constructor(origins, options, token, grants) {
+    this.#origins = origins;
+    this.origin = origins[0];
     this.#options = options;
     this.#token = token;
     this.#grants = grants;
   }
 
-  /** The parameters that every subscription of this client has. */
-  get commonParameters() {
-    return this.#options.newest ? { newest: true } : {};
+  /** The node at `failed` is in trouble. Other requests may have found that out already. */
+  failOver(failed) {
+    if (this.origin === failed) this.origin = this.#origins[(this.#origins.indexOf(failed) + 1) % this.#origins.length];
   }
 
-  /** Returns one page of events. With `keepsGrants`, a refusal does not make it ask for new grants. */
+  /**
+   * Returns one page of events. With `keepsGrants` or the parameter `skipRefused`, the request neither waits for grants
+   * nor asks for new ones. If the node leaves out a filter, the result is only `{refused}`.
+   */
   async poll(filters, parameters, options) {
     // Without a limit, the last messages come in one page, however large.
     const limit = parameters.last === undefined ? eventsPerPoll : undefined;
     const response = await this.#requestEvents(filters, { limit, ...parameters }, "application/json", options);
+    if (response.json?.refused?.length > 0) return { refused: response.json.refused };
     const isEmpty = response.status === 204;
     const cursor = response.headers.get("Tidings-Cursor") ?? parameters.cursor;
-    const page = isEmpty ? { events: [], cursor } : this.#read(response, "cursor");
+    const page = isEmpty ? { events: [], cursor, live: true } : this.#read(response, "cursor");
     return decoded(() => decodePage(page));
   }
 
   /**
-   * Returns the body of an event stream, or null if all its topics are closed. With `catchesUp`, a stream that starts
-   * far behind is compressed, and ends with `tidings.reconnect`.
+   * Returns the `{body}` of an event stream, `{refused}` if the node serves none of its topics, or `{}` if all are closed.
+   * With `catchesUp`, a stream that starts far behind is compressed, and ends with `tidings.reconnect`.
    */
-  async openEventStream(filters, parameters, options) {
-    const accept = options.catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
-    const response = await this.#requestEvents(filters, parameters, accept, options);
-    return response.status === 204 ? null : this.streamOf(response);
+  async openEventStream(filters, parameters, { signal, catchesUp }) {
+    const accept = catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
+    const response = await this.#requestEvents(filters, parameters, accept, { signal });
+    if (response.json?.refused) return { refused: response.json.refused };
+    return response.status === 204 ? {} : { body: this.streamOf(response) };
   }
 
   streamOf({ headers, body }) {
@@ -76,8 +82,27 @@ export class HTTP {
     return body;
   }
 
-  members(topic, signal) {
-    return this.call("GET", "v1/presence", { limit: 1000, topic }, "count", signal);
+  /** Returns the members for a long-poll, which must not wait for a grant. */
+  async members(topic, signal) {
+    const request = { method: "GET", path: `v1/presence?${queryOf({ limit: 1000, topic })}`, signal };
+    return this.#read(await this.send(request, { topics: [topic], keepsGrants: true }), "count");
+  }
+
+  /** Returns the current value of a topic, if it has one, and the version for a conditional write. */
+  async currentValue(topic, signal) {
+    const request = { method: "GET", path: `v1/topics/${encodeURIComponent(topic)}`, readsValue: true, signal };
+    const { ok, headers, bytes } = await this.send(request, { topics: [topic] });
+    if (!headers.has("Tidings-Head")) throw this.#notANode();
+    this.hasReachedNode = true;
+    if (headers.has("Tidings-Behind")) throw new UnavailableError(`The node may lack the newest value of '${topic}'.`);
+    const value = ok ? decoded(() => decodeValue(topic, headers, bytes)) : undefined;
+    return { value, version: headers.get("Tidings-Head") };
+  }
+
+  /** Tells any node that the client of an event stream is still there, and gives the stream its newest credentials. */
+  async keepAlive(stream, grants, signal) {
+    const json = { stream, ...(grants.length > 0 && { grants }) };
+    await this.send({ method: "POST", path: "v1/alive", json, signal }, { mayBeMissing: true });
   }
 
   /** Sends the JSON texts in `events` once, and returns the result for each. */
@@ -93,7 +118,7 @@ export class HTTP {
    */
   async call(method, path, parameters, field, signal) {
     const request = method === "POST" ? { path, json: parameters } : { path: `${path}?${queryOf(parameters)}` };
-    const topics = method === "GET" ? [parameters.topic] : [];
+    const topics = method === "GET" && parameters.topic !== undefined ? [parameters.topic] : (parameters.topics ?? []);
     const response = await this.send({ method, ...request, signal }, { topics, mayBeMissing: !field });
     if (!field && response.status === 204) return {};
     return { ...this.#read(response, field), isBehind: response.headers.has("Tidings-Behind") };
@@ -105,12 +130,14 @@ export class HTTP {
     const late = () => new Error("no response in time");
     for (let attempt = 0; ; attempt += 1) {
       throwIfAborted(signal);
+      const { origin } = this;
       try {
         const work = (workSignal) => this.attempt(request, workSignal);
         return await withTimeout(work, { timeout: requestTimeout, late, signal });
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
+        if (error instanceof UnavailableError) this.failOver(origin);
         const limit = limitBeyond(deadline - Date.now(), error);
         if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
         await pause(error.delay ?? backoff(attempt), signal);
@@ -141,16 +168,19 @@ export class HTTP {
     return new UnavailableError(`Cannot reach a node at ${this.origin}: ${reason}. ${advice}`, { cause });
   }
 
-  /** Returns a successful response. After a refusal it tries once more with a new token and new grants. */
+  /**
+   * Returns a successful response. After a refusal it tries once more with a new token and new grants.
+   * With `keepsGrants`, it uses the grants that it has, and leaves single topics that are refused to the caller.
+   */
   async send(request, { topics = [], keepsGrants = false, mayBeMissing = false } = {}) {
     const { signal } = request;
     const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics), mayBeMissing);
-    await abortable(this.#grants.require(topics), signal);
+    if (!keepsGrants) await abortable(this.#grants.require(topics), signal);
     const token = await abortable(this.#token.get(), signal);
     try {
       return await attempt(token);
     } catch (error) {
-      if (!isAboutAccess(error)) throw error;
+      if (!isAboutAccess(error) || (keepsGrants && (error.problem.refused || error.problem.topics))) throw error;
       const renewed = await abortable(this.#token.replace(token), signal);
       const refused = error.problem.topics ?? topics;
       const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused), signal));
@@ -167,16 +197,22 @@ export class HTTP {
     }
   }
 
-  #requestEvents(filters, ownParameters, accept, { signal, keepsGrants = false }) {
-    const parameters = { ...ownParameters, ...this.commonParameters };
+  async #requestEvents(filters, parameters, accept, { signal, keepsGrants = parameters.skipRefused }) {
     const topics = [...filters, ...(parameters.presence ?? []), ...(parameters.enter ?? [])];
     const path = `v1/events?${queryOf({ topic: filters, ...parameters, memberData: JSON.stringify(parameters.memberData) })}`;
-    const hasManyGrants = this.#grants.areUsed && topics.length > maximumGrantsInHeader;
+    // One bad grant in the header would fail the whole request. In the body, it concerns only its topic.
+    const mayHaveGrants = this.#grants.areUsed;
     const request =
-      hasManyGrants || this.origin.length + path.length >= longestURL
-        ? { method: "POST", path: "v1/events", json: { topics: filters, ...parameters } }
+      mayHaveGrants || this.origin.length + path.length >= longestURL
+        ? { method: "POST", path: "v1/events", json: { ...(filters.length > 0 && { topics: filters }), ...parameters } }
         : { method: "GET", path };
-    return this.send({ ...request, accept, signal }, { topics, keepsGrants });
+    try {
+      return await this.send({ ...request, accept, signal }, { topics, keepsGrants });
+    } catch (error) {
+      if (!error.problem?.refused?.length) throw error;
+      this.hasReachedNode = true;
+      return { json: error.problem };
+    }
   }
 
   async #sendOnce({ path, json = null, accept = null, signal, ...init }, token, grants, mayBeMissing) {
@@ -198,7 +234,7 @@ export class HTTP {
       if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
       throw this.#wrongAddress(`has an untrusted TLS certificate (${error.cause.code})`);
     });
-    if (response.ok) return response;
+    if (response.ok || (response.status === 404 && response.headers.has("Tidings-Head"))) return response;
     const problem = { status: response.status, ...(response.json ?? { title: response.statusText }) };
     // All routes that this library uses exist on every node.
     if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
@@ -257,17 +293,18 @@ function queryOf(parameters) {
 }
 
 /**
- * Returns a response with the `body` of an event stream, or else with its `json`, which is null if it has none.
+ * Returns a response with the `bytes` of a value, the `body` of an event stream, or else with its `json`, or null.
  * Its own signal works around two faults of `fetch` in Node.js 18: that never removes its listener from a signal, and
  * can miss the abort after a garbage collection.
  */
-function exchange(url, { signal, ...init }) {
+function exchange(url, { signal, readsValue = false, ...init }) {
   const controller = new AbortController();
   const detach = onAbort(signal, () => controller.abort());
   const read = async () => {
     const response = await fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
     if (signal.aborted) return response.body?.cancel();
     const { ok, status, statusText, headers } = response;
+    if (ok && readsValue) return { ok, status, headers, bytes: new Uint8Array(await response.arrayBuffer()) };
     if (ok && headers.get("Content-Type")?.startsWith(eventStreamType))
       return { ok, status, headers, body: response.body };
     return { ok, status, statusText, headers, json: jsonOrNull(await response.text()) };

@@ -9,6 +9,7 @@ export {
   ConflictError,
   ForbiddenError,
   InvalidRequestError,
+  InvalidValueError,
   LimitError,
   NotSentError,
   PositionGoneError,
@@ -16,6 +17,7 @@ export {
   RefusedError,
   TidingsError,
   TimeoutError,
+  TooLargeError,
   TopicClosedError,
   UnavailableError,
 } from "./errors.js";

@@ -5,13 +5,15 @@ import { decodeEvent } from "./encoding.js";
 import { decoded, PositionGoneError, TimeoutError } from "./errors.js";
 import { longestTimer, onAbort, throwIfAborted } from "./time.js";
 
-/** @param {Public.EventsOptions} options */
-export async function* iterateEvents(client, filters, options) {
-  const { timeout = Infinity } = options;
+/**
+ * `describe(event, subscription)` returns what the loop gets for an event.
+ * @param {Public.EventsOptions & {describe?(event: any, subscription: Public.Subscription): any}} options
+ */
+export async function* iterateEvents(client, registry, filters, options) {
+  const { timeout = Infinity, describe = (event) => event } = options;
   const waiting = [];
   let wake = () => {};
   let failure;
-  let resumeAt; // is set while the loop is paused
   let pauseTimer;
   const fail = (error) => {
     failure = error;
@@ -20,13 +22,10 @@ export async function* iterateEvents(client, filters, options) {
   const pauseIfSlow = () => {
     pauseTimer = undefined;
     // The log keeps the rest for a slow loop. There is no cursor among the current values.
-    if (waiting.length < maximumWaitingEvents || !subscription.reader?.cursor) return;
-    // Without its notes, the node would report gaps that lie before the start of the loop, such as a restore.
-    resumeAt = subscription.cursor + subscription.reader.notes.text;
-    subscription.unsubscribe();
+    if (waiting.length >= maximumWaitingEvents && subscription.cursor) registry.pause(subscription);
   };
   const keep = (event) => {
-    waiting.push(event);
+    waiting.push({ item: describe(event, subscription), stays: subscription.staysFor(event.topic) });
     wake();
     // A page can have more events than that. A fast loop has taken them before the timer fires.
     if (waiting.length >= maximumWaitingEvents) pauseTimer ??= setTimeout(pauseIfSlow);
@@ -35,23 +34,24 @@ export async function* iterateEvents(client, filters, options) {
     wake();
     options.onClose?.(topic, subscription);
   };
-  const subscribe = (start) => client.subscribe(filters, keep, { ...options, ...start, onClose, onRefusal: fail });
   const late = () => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`));
 
-  let subscription = subscribe({});
+  const onRefusal = (error) => (subscription.isOpenEnded ? client.warn(error) : fail(error));
+  const subscription = client.subscribe(filters, keep, { ...options, onClose, onRefusal });
   const detach = onAbort(options.signal, () => wake());
+  onAbort(subscription.lifetime.signal, () => wake());
   try {
     for (;;) {
       throwIfAborted(options.signal);
       if (waiting.length > 0) {
-        yield waiting.shift();
+        const { item, stays } = waiting.shift();
+        if (!stays.every(({ isRemoved }) => isRemoved)) yield item;
       } else if (failure) {
         throw failure;
-      } else if (subscription.ended) {
+      } else if (subscription.lifetime.hasEnded) {
         return;
-      } else if (resumeAt) {
-        subscription = subscribe({ cursor: resumeAt, added: undefined });
-        resumeAt = undefined;
+      } else if (subscription.isPaused) {
+        registry.resume(subscription);
       } else {
         const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
         await new Promise((resolve) => {

@@ -1,37 +1,58 @@
-// The subscriptions and rooms of a client. Those that wait for the application stay out of the connection, so that
-// they delay no other.
+// The subscriptions and rooms of a client. A filter or a room that waits for the application stays out of the
+// connection, so that it delays no other.
 
+import { Branch } from "./branch.js";
 import { Dispatcher } from "./core/dispatcher.js";
-import { filtersOf, withAnyFilter } from "./core/filters.js";
-import { callHandler, copyOf, errorOf, ForbiddenError, logError, RefusedError } from "./errors.js";
+import { withAnyFilter } from "./core/filters.js";
+import { callHandler, copyOf, errorOf, isAboutAccess, logError, RefusedError, UnavailableError } from "./errors.js";
+import { defaultRetryFor } from "./http.js";
 import { Room } from "./room.js";
-import { onAbort } from "./time.js";
+import { backoff, onAbort, pause } from "./time.js";
 
-/** If no further grant arrives for this time, new subscriptions no longer wait for each other. */
-const startTogetherWithin = 1_000;
+/** For this long, filters that could be read wait for the grants of others, to share a request with them. */
+export const maxGrantWait = 1_000;
+const maxSuspectsPerRequest = 15; // A node gives up at 16 bad grants, and does not say which they are.
+const refusalsWithoutPause = 2; // One is for new credentials, and the next is final.
 
 export class Registry {
   subscriptions = new Set();
   rooms = new Map();
-  dispatcher = new Dispatcher((reader) => this.#restart(reader));
+  dispatcher = new Dispatcher((reader) => this.#restart(this.#branches.get(reader)));
   #options;
   #http;
+  #token;
   #grants;
   #listener;
-  #awaitingGrants = new Set();
-  #readyToStart = new Set();
+  #branches = new WeakMap(); // by reader
+  #added = new Set(); // the stays that were added in this tick
+  #awaitingGrants = new Set(); // stays
+  #readyToStart = new Set(); // stays
   #startTimer;
 
-  /** `listener` has `onChange()`, and `areStartsCheap()`. */
-  constructor({ options, http, grants }, listener) {
+  /** `listener` has `onChange()`, `areStartsCheap()` and `lastError()`. */
+  constructor({ options, http, token, grants }, listener) {
     this.#options = options;
     this.#http = http;
+    this.#token = token;
     this.#grants = grants;
     this.#listener = listener;
   }
 
+  /** Whether there is no filter and no room, not even one that waits. */
   get isEmpty() {
-    return this.subscriptions.size === 0 && this.rooms.size === 0;
+    return this.rooms.size === 0 && [...this.subscriptions].every(({ stays }) => stays.size === 0);
+  }
+
+  /**
+   * The state of the client while it has nothing to connect for.
+   * @returns {Public.Status["state"]}
+   */
+  get idleState() {
+    const subscriptions = [...this.subscriptions];
+    const waits = ({ startedStays }) => startedStays.some(({ isClosed }) => !isClosed);
+    if (subscriptions.some(({ isPaused }) => isPaused)) return "catching-up";
+    if (this.rooms.size > 0 || subscriptions.some(waits)) return "connecting";
+    return subscriptions.length > 0 ? "live" : "closed";
   }
 
   get readers() {
@@ -39,7 +60,7 @@ export class Registry {
   }
 
   get readyRooms() {
-    return [...this.rooms.values()].filter((room) => !room.awaitsGrant);
+    return [...this.rooms.values()].filter((room) => !room.isSetAside);
   }
 
   /** What the connection must serve now: the readers, and the rooms that have their grants. */
@@ -47,14 +68,18 @@ export class Registry {
     return [...this.readers, ...this.readyRooms];
   }
 
-  /** All subscriptions and rooms, also those that wait. */
-  get all() {
-    return [...this.subscriptions, ...this.rooms.values()];
+  /** The filters of all subscriptions and rooms, also of those that wait. */
+  get filters() {
+    return [...[...this.subscriptions].flatMap(({ stays }) => [...stays.keys()]), ...this.rooms.keys()];
   }
 
   /** Whether this client has entered a room. */
   get isPresent() {
     return [...this.rooms.values()].some((room) => room.isEntered);
+  }
+
+  get retryFor() {
+    return this.#options.retryFor ?? defaultRetryFor;
   }
 
   clear() {
@@ -67,65 +92,135 @@ export class Registry {
   addSubscription(subscription) {
     this.subscriptions.add(subscription);
     closeOnAbort(subscription, () => subscription.unsubscribe());
-    if (subscription.options.load) this.reload(subscription);
-    else this.#admit(subscription);
+    if (subscription.options.load && subscription.stays.size > 0) this.reload(subscription);
+    else this.#admit([...subscription.stays.values()]);
+    this.#listener.onChange();
   }
 
   removeSubscription(subscription) {
     if (!this.subscriptions.delete(subscription)) return;
     subscription.lifetime.end();
-    this.#suspend(subscription);
-    this.#awaitingGrants.delete(subscription);
-    this.#readyToStart.delete(subscription);
+    this.#suspend([...subscription.stays.values()]);
+  }
+
+  /** Filters that are added together share a call for grants, and a request. */
+  addStay(stay) {
+    if (this.#added.size === 0) queueMicrotask(() => this.#admit(drain(this.#added)));
+    this.#added.add(stay);
+    onAbort(stay.beginWait(), () => this.#added.delete(stay));
+  }
+
+  /** The other stays of its branch get a new reader after this tick, when no page is half handed over. */
+  removeStay(stay) {
+    const { branch } = stay;
+    stay.endWait();
+    stay.branch = null;
+    if (branch?.remaining.length === 0) this.#dissolve(branch);
+    else if (branch) queueMicrotask(() => this.#restart(branch));
     this.#listener.onChange();
+  }
+
+  /** All topics of this branch are closed. */
+  endBranch(branch) {
+    branch.reader.hasEnded ||= !branch.reader.isStopped;
+    this.#dissolve(branch);
   }
 
   /** Keeps a subscription out of the connection until its `load` has returned a cursor. */
   async reload(subscription) {
-    this.#suspend(subscription);
+    const stays = subscription.startedStays;
+    this.#suspend(stays);
     const poll = (signal) => this.#http.poll(subscription.filters, {}, { signal });
-    const now = async (signal) => (await this.#http.retry(poll, signal)).cursor;
-    await subscription.load(now, subscription.lifetime.signal);
-    this.#admit(subscription);
+    const cursor = await subscription.load(async (signal) => (await this.#http.retry(poll, signal)).cursor);
+    if (!cursor) return;
+    const kept = stays.filter((stay) => subscription.stays.get(stay.filter) === stay);
+    const start = { cursor };
+    for (const stay of kept) Object.assign(stay, { start, began: null, stoppedAt: null, firstCluster: null });
+    this.#admit(kept);
   }
 
-  #suspend(subscription) {
-    if (!subscription.reader) return;
-    this.dispatcher.remove(subscription.reader);
-    subscription.dropReader();
+  /** The log keeps the messages of a subscription whose loop is slow. */
+  pause(subscription) {
+    subscription.isPaused = true;
+    // A call of `add` must finish, because the loop may be waiting for it.
+    this.#suspend(subscription.startedStays);
+  }
+
+  resume(subscription) {
+    subscription.isPaused = false;
+    this.#admit(subscription.startedStays.filter(({ isClosed, branch }) => !isClosed && !branch));
+  }
+
+  /** Takes these stays out of the connection, and ends what they wait for. */
+  #suspend(stays) {
+    for (const stay of stays) {
+      stay.endWait();
+      if (stay.branch) this.#dissolve(stay.branch);
+    }
     this.#listener.onChange();
   }
 
-  #restart(reader) {
-    const subscription = this.#subscriptionOf(reader);
-    this.#suspend(subscription);
-    this.#start(subscription);
-  }
-
-  #subscriptionOf(reader) {
-    for (const subscription of this.subscriptions) if (subscription.reader === reader) return subscription;
-  }
-
-  /** Starts a subscription when it has its grants. */
-  async #admit(subscription) {
-    const { filters, lifetime } = subscription;
-    if (lifetime.hasEnded) return;
-    if (this.#grants.missing(filters).length === 0) return this.#start(subscription);
-    this.#awaitingGrants.add(subscription);
-    await this.#grants.obtain(filters, lifetime.signal);
-    if (!this.#awaitingGrants.delete(subscription)) return;
-    this.#readyToStart.add(subscription);
-    clearTimeout(this.#startTimer);
-    // Without a WebSocket, each start needs a new stream, so subscriptions that were opened together start together.
-    const startAll = () => this.#readyToStart.forEach((each) => this.#start(each));
-    if (this.#awaitingGrants.size === 0 || this.#listener.areStartsCheap()) startAll();
-    else this.#startTimer = setTimeout(startAll, startTogetherWithin);
-  }
-
-  #start(subscription) {
-    this.#readyToStart.delete(subscription);
-    this.dispatcher.add(subscription.createReader());
+  #dissolve(branch) {
+    if (branch.reader.isStopped) return [];
+    this.dispatcher.remove(branch.reader);
     this.#listener.onChange();
+    return branch.dissolve();
+  }
+
+  #restart(branch) {
+    this.#start(this.#dissolve(branch));
+  }
+
+  /** Starts each stay when it has its grant. */
+  #admit(stays) {
+    const missing = new Set(this.#grants.missing(stays.map(({ filter }) => filter)));
+    const isReady = ({ filter }) => !missing.has(filter);
+    for (const stay of stays) {
+      if (!isReady(stay)) this.#startAfter(stay, (signal) => this.#grants.obtain([stay.filter], signal));
+    }
+    this.#start(stays.filter(isReady));
+  }
+
+  async #startAfter(stay, wait) {
+    const signal = stay.beginWait();
+    this.#awaitingGrants.add(stay);
+    onAbort(signal, () => {
+      this.#awaitingGrants.delete(stay);
+      this.#readyToStart.delete(stay);
+    });
+    await wait(signal);
+    if (signal.aborted) return;
+    this.#awaitingGrants.delete(stay);
+    this.#readyToStart.add(stay);
+    const startAll = () => {
+      clearTimeout(this.#startTimer);
+      this.#startTimer = undefined;
+      this.#start(drain(this.#readyToStart));
+    };
+    // Without a WebSocket, each start needs a new stream, so filters that were opened together start together.
+    if (this.#awaitingGrants.size === 0) startAll();
+    else this.#startTimer ??= setTimeout(startAll, this.#listener.areStartsCheap() ? 0 : maxGrantWait);
+  }
+
+  /** The stays of a subscription that have an equal start get one branch. */
+  #start(stays) {
+    const groups = new Map(); // by subscription, and then by start
+    let suspects = 0;
+    for (const stay of stays) {
+      stay.endWait();
+      const suspectGroup = stay.refusals >= refusalsWithoutPause && Math.floor(suspects++ / maxSuspectsPerRequest);
+      const key = JSON.stringify([stay.start, stay.isPending, suspectGroup]);
+      if (!groups.has(stay.subscription)) groups.set(stay.subscription, new Map());
+      const byStart = groups.get(stay.subscription);
+      if (!byStart.has(key)) byStart.set(key, []);
+      byStart.get(key).push(stay);
+    }
+    for (const group of [...groups.values()].flatMap((byStart) => [...byStart.values()])) {
+      const branch = new Branch(group);
+      this.#branches.set(branch.reader, branch);
+      this.dispatcher.add(branch.reader);
+      this.#listener.onChange();
+    }
   }
 
   // -- Rooms
@@ -134,7 +229,8 @@ export class Registry {
     if (this.rooms.has(room.topic)) throw new TypeError(`the presence of '${room.topic}' is already watched`);
     this.rooms.set(room.topic, room);
     closeOnAbort(room, () => room.close());
-    this.#admitRoom(room);
+    if (this.#grants.missing(room.filters).length === 0) this.reviseRoom(room);
+    else this.#admitRoomAfter(room, (signal) => this.#grants.obtain(room.filters, signal));
   }
 
   reviseRoom(room) {
@@ -151,49 +247,56 @@ export class Registry {
 
   receivePresence(message) {
     const room = this.rooms.get(message.topic);
-    if (!room || message.events === false) return;
-    if (message.code) this.refuse(room, errorOf(message));
-    else room.apply(message);
+    if (!room || room.isSetAside || message.events === false) return;
+    if (message.code) return this.refuseWhole(room, errorOf(message));
+    Object.assign(room, { refusals: 0, hasNewCredentials: false });
+    room.apply(message);
   }
 
-  async #admitRoom(room) {
-    room.awaitsGrant = this.#grants.missing(room.filters).length > 0;
-    if (room.awaitsGrant) await this.#grants.obtain(room.filters, room.lifetime.signal);
-    room.awaitsGrant = false;
+  async #admitRoomAfter(room, wait) {
+    room.isSetAside = true;
+    this.#listener.onChange();
+    await wait(room.lifetime.signal);
+    room.isSetAside = false;
     this.reviseRoom(room);
   }
 
   // -- Refusals and failures
 
-  /** Lets the interests of these topics wait for new grants outside the connection. Returns whether that frees others. */
-  setAside(topics) {
-    const { interests } = this;
-    const affected = withAnyFilter(interests, topics);
-    if (affected.length === 0 || affected.length === interests.length) return false;
-    this.#grants.forget(topics);
-    for (const subscription of withAnyFilter(this.subscriptions, topics).filter(({ reader }) => reader)) {
-      this.#suspend(subscription);
-      this.#admit(subscription);
+  /**
+   * A node has left topics out of a request for these readers and rooms. `refusals` has a problem with a `topic` for
+   * each. They wait for new credentials outside the connection, or end. Returns whether any interest was affected.
+   */
+  refuse(interests, refusals) {
+    const errors = new Map(refusals.map((problem) => [problem.topic, errorOf(problem)]));
+    const affected = withAnyFilter(interests, errors.keys());
+    for (const interest of affected) {
+      if (interest instanceof Room) this.#refuseRoom(interest, errors.get(interest.topic));
+      else this.#refuseStays(this.#branches.get(interest), errors);
     }
-    for (const room of withAnyFilter(this.readyRooms, topics)) this.#admitRoom(room);
-    return true;
+    return affected.length > 0;
   }
 
-  /** Ends a room. The subscription of a reader continues without the `refused` filters, if it has others. */
-  refuse(interest, error, refused = error.problem?.topics) {
-    if (interest instanceof Room) return this.#refuseRoom(interest, error);
-    const subscription = this.#subscriptionOf(interest);
-    if (!subscription) return;
-    this.#suspend(subscription);
-    if (refused) this.#dropFilters(subscription, error, refused);
-    else if (error instanceof ForbiddenError && interest.filters.length > 1) this.#dropUnlisted(subscription, error);
-    else this.endRefused(subscription, error);
+  /** The node has ended these topics. Asking again shows whether the user has really lost them. */
+  revoke(interests, topics) {
+    this.refuse(
+      interests,
+      topics.map((topic) => ({ topic, status: 403, isRevocation: true })),
+    );
   }
 
-  endRefused(subscription, error, topics = subscription.filters) {
-    this.removeSubscription(subscription);
-    subscription.isRefused = true;
-    this.report(copyOf(error, { topics }), subscription);
+  /** A node has refused a reader or a room for good, for a reason that no credentials can change. */
+  refuseWhole(interest, error) {
+    if (interest instanceof Room) return this.#endRoom(interest, error);
+    const stays = this.#dissolve(this.#branches.get(interest));
+    stays[0]?.subscription.lose(new Map(stays.map((stay) => [stay, error])));
+  }
+
+  /** The error of an `add` whose start has not come in time. */
+  lateError(filter) {
+    const cause = this.#listener.lastError();
+    const reason = cause?.message ?? "The node, or the function 'grants', has not answered.";
+    return new UnavailableError(`Could not add '${filter}' within ${this.retryFor / 1000} s. ${reason}`, { cause });
   }
 
   /** Tells the handler of a subscription or a room, or else that of the client. */
@@ -205,42 +308,68 @@ export class Registry {
 
   /** The function `token` or `grants` has failed. The client's handler is told once, however many need the answer. */
   reportCredentialsFailure(error) {
-    for (const owner of error.topics ? withAnyFilter(this.all, error.topics) : this.all) {
-      callHandler(owner.options.onError, error, owner);
+    const needsAnswer = (owner) => error.topics?.some((topic) => owner.stays?.has(topic) ?? owner.topic === topic);
+    for (const owner of [...this.subscriptions, ...this.rooms.values()]) {
+      if (owner.options.onError && (needsAnswer(owner) ?? true)) callHandler(owner.options.onError, error, owner);
     }
     this.report(error);
   }
 
+  #refuseStays(branch, errors) {
+    // In a request that it shares, a filter can be refused because of a room with the same name. Its start decides.
+    const wasStarting = !branch.reader.cursor;
+    const stays = this.#dissolve(branch);
+    const lost = new Map();
+    for (const stay of stays.filter(({ filter }) => errors.has(filter))) {
+      const error = errors.get(stay.filter);
+      if (wasStarting && this.#isFinal(stay, error)) {
+        lost.set(stay, error);
+      } else {
+        this.#startAfter(stay, (signal) => this.#recover(stay, stay.filter, signal));
+        stay.subscription.options.onSetAside?.();
+      }
+    }
+    this.#start(stays.filter(({ filter }) => !errors.has(filter)));
+    if (lost.size > 0) stays[0].subscription.lose(lost);
+  }
+
   #refuseRoom(room, error) {
+    if (room.isSetAside) return;
+    if (this.#isFinal(room, error)) this.#endRoom(room, error);
+    else this.#admitRoomAfter(room, (signal) => this.#recover(room, room.topic, signal));
+  }
+
+  #isFinal({ hasNewCredentials }, error) {
+    if (!(error instanceof RefusedError) || /** @type {any} */ (error.problem).isRevocation) return false;
+    return !isAboutAccess(error) || hasNewCredentials || !(this.#token.isRenewable || this.#grants.areUsed);
+  }
+
+  /** Gets new credentials for a stay or a room. That also helps if the node has left a grant unchecked after many bad ones. */
+  async #recover(refused, topic, signal) {
+    refused.refusals += 1;
+    if (refused.refusals > refusalsWithoutPause) await pause(backoff(refused.refusals - refusalsWithoutPause), signal);
+    if (signal.aborted) return;
+    // If this fails, the application is told, and a new grant may be enough.
+    const hasNewToken = await this.#token.renewAfterRefusal();
+    this.#grants.discard([topic]);
+    await this.#grants.obtain([topic], signal);
+    refused.hasNewCredentials = hasNewToken;
+  }
+
+  #endRoom(room, error) {
     if (room.lifetime.hasEnded) return;
     room.isEntered = false;
     // A client that cannot enter a full topic still receives its members.
     if (error.problem?.code !== "presence-full") this.removeRoom(room);
-    this.report(copyOf(error, { topics: filtersOf([room]) }), room);
+    this.report(copyOf(error, { topics: room.filters }), room);
   }
+}
 
-  #dropFilters(subscription, error, refused) {
-    const isRefused = new Set(refused);
-    const lost = subscription.filters.filter((filter) => isRefused.has(filter));
-    const kept = subscription.filters.filter((filter) => !isRefused.has(filter));
-    if (lost.length === 0 || kept.length === 0) return this.endRefused(subscription, error);
-    subscription.filters = kept;
-    if (subscription.ended) return this.endRefused(subscription, error, lost);
-    this.#admit(subscription);
-    this.report(copyOf(error, { topics: lost }), subscription);
-  }
-
-  /** A node lists no filters for a bad grant in a header, or for very many bad grants. So this tries each alone. */
-  async #dropUnlisted(subscription, error) {
-    const { filters, lifetime } = subscription;
-    const refused = [];
-    const tryAlone = (filter) => {
-      const poll = (signal) => this.#http.poll([filter], { limit: 1 }, { signal, keepsGrants: true });
-      return this.#http.retry(poll, lifetime.signal, Infinity).catch(() => refused.push(filter));
-    };
-    await Promise.all(filters.map(tryAlone));
-    if (!lifetime.hasEnded) this.#dropFilters(subscription, error, refused);
-  }
+/** Empties a set, and returns what it had. */
+function drain(set) {
+  const items = [...set];
+  set.clear();
+  return items;
 }
 
 /** Follows the option `signal` of a subscription or a room, for as long as that lives. */

@@ -10,11 +10,15 @@ export class Room {
   count = 0;
   /** It grows whenever the node must be told something new about this client. */
   revision = 0;
-  /** Meanwhile it is no part of the connection. */
-  awaitsGrant = false;
+  /** While it waits for a grant, it is no part of the connection. */
+  isSetAside = false;
+  /** How often a node has refused it since its last list of members. */
+  refusals = 0;
+  hasNewCredentials = false;
   lifetime = new Scope();
   #registry;
   #isPartial = false;
+  #hasReported = false;
 
   /** @param {Public.PresenceOptions} options */
   constructor(registry, topic, handler, options) {
@@ -54,7 +58,11 @@ export class Room {
     for (const { id } of left) this.members.delete(id);
     for (const member of changed) this.members.set(member.id, member);
     if (members) this.#isPartial = partial;
+    const countBefore = this.count;
     this.count = this.#isPartial ? Math.max(count, this.members.size) : count;
+    // A reconnect and each long-poll bring the whole list again.
+    if (this.#hasReported && this.count === countBefore && changed.length + left.length === 0) return;
+    this.#hasReported = true;
     callHandler(this.handler, this, { joined: changed, left });
   }
 

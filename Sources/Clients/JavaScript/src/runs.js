@@ -1,6 +1,5 @@
 // Reading a run: the answer of a model, or the progress of a job.
 
-import { Cursor } from "./core/cursor.js";
 import { pause, Scope } from "./time.js";
 
 const defaultStartWithin = 5_000; // after which a run that is not stored counts as expired
@@ -28,16 +27,8 @@ export async function* iterateRun(client, http, topic, options) {
   const onClose = (_, { closing }) => {
     needsStart = closing?.properties?.[firstEventProperty] === "started";
   };
-  // A reader that has started in the restored cluster has lost nothing, although a reconnect can bring it that gap.
-  let firstCluster;
-  const onStart = ({ cursor }) => {
-    firstCluster ??= cursor && new Cursor(cursor).cluster;
-  };
-  const onGap = ({ reason, to }) => {
-    if (reason !== "restored" || new Cursor(to).cluster !== firstCluster) expire();
-  };
   try {
-    const reading = { since: "earliest", timeout, signal: scope.signal, onClose, onStart, onGap };
+    const reading = { since: "earliest", timeout, signal: scope.signal, onClose, onGap: expire };
     for await (const event of client.events(topic, reading)) {
       hasStarted ||= event.type === "started";
       run = runAfter(run ?? emptyRun, event);

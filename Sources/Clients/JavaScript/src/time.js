@@ -90,7 +90,11 @@ export class Scope {
 
 export function reasonOf(signal) {
   const reason = abortReasons.get(signal) ?? signal.reason;
-  return reason ?? Object.assign(new Error("The operation was aborted."), { name: "AbortError" });
+  return reason ?? abortError("The operation was aborted.");
+}
+
+export function abortError(message) {
+  return Object.assign(new Error(message), { name: "AbortError" });
 }
 
 export function throwIfAborted(signal) {

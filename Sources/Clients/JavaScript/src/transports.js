@@ -3,7 +3,7 @@
 //
 // `follow` reads one request, whose filters cannot change. `Socket` stays open, and takes operations.
 // `lack(options)` says what the platform lacks for the transport, if anything.
-// With `holdsGrants`, a request lasts so long that renewed grants need a new one.
+// With `holdsCredentials`, a request lasts so long that it needs the new token and grants while it runs.
 
 import { canStream } from "./platform.js";
 import { followLongPolls } from "./transports/longpoll.js";
@@ -17,7 +17,7 @@ export const transports = {
   },
   sse: {
     follow: followEventStream,
-    holdsGrants: true,
+    holdsCredentials: true,
     lack: () => !canStream() && "streaming fetch. Use a transport other than 'sse'",
   },
   longpoll: {

@@ -58,9 +58,12 @@ const NAMES = { websocket: "WebSocket", sse: "Server-Sent Events", longpoll: "lo
 function show({ state, transport, retryIn }) {
   byId("state").dataset.state = state;
   byId("state").textContent = {
-    connecting: `connecting over ${NAMES[transport]}`,
-    connected: `connected over ${NAMES[transport]}`,
-    waiting: `disconnected, retrying in ${((retryIn ?? 0) / 1000).toFixed(1)} s`,
+    connecting:
+      retryIn === undefined
+        ? `connecting${transport ? ` over ${NAMES[transport]}` : ""}`
+        : `disconnected, retrying in ${(retryIn / 1000).toFixed(1)} s`,
+    "catching-up": `catching up over ${NAMES[transport]}`,
+    live: `connected over ${NAMES[transport]}`,
     closed: "not subscribed",
   }[state];
 }

@@ -1,19 +1,29 @@
 // Where a reconnect is decided: when, and over which transport.
 
 import { filtersOf } from "../core/filters.js";
-import { callHandler, RefusedError, UnavailableError } from "../errors.js";
+import {
+  AddressError,
+  AuthenticationError,
+  callHandler,
+  isAboutAccess,
+  RefusedError,
+  UnavailableError,
+} from "../errors.js";
 import { probeTimeout } from "../http.js";
 import { watchDevice } from "../platform.js";
+import { maxGrantWait } from "../registry.js";
+import { Room } from "../room.js";
 import { abortable, backoff, onAbort, Scope } from "../time.js";
 import { firstAnswerTimeout } from "../transports/watchdog.js";
 import { transports } from "../transports.js";
-import { examineRefusal } from "./refusals.js";
 import { RequestSession } from "./request-session.js";
 import { SocketSession } from "./socket-session.js";
 
 // On a fallback transport, the client tries a better one again after this time, which doubles.
 const firstFallbackTime = 60_000;
 const longestFallbackTime = 600_000;
+const healthySession = 10_000; // A session that breaks earlier after catching up counts as a failure.
+const maximumRoomsPerRequest = 256;
 
 /** Keeps one session open while the registry has interests, and tells the application how that goes. */
 export class Connection {
@@ -24,10 +34,11 @@ export class Connection {
   #isRunning = false;
   #isUpdatePlanned = false;
   #isAway = false; // The page is in the back/forward cache.
-  #failures = 0; // attempts in a row that have not opened
+  #failures = 0; // in a row
+  #hasNewToken = false; // since a WebSocket was refused
   #fallback = { index: 0, until: 0, duration: firstFallbackTime };
   #session = null;
-  #step = null; // the scope of what the loop does now: a session, an examination or a pause
+  #step = null; // the scope of what the loop does now: a session or a pause
   #skipsPause = false;
 
   /** `context` has what all parts of a client share: `{options, http, token, grants, registry}`. */
@@ -56,6 +67,7 @@ export class Connection {
       this.#isUpdatePlanned = false;
       if (!this.#isRunning) {
         if (this.#isNeeded) this.#run();
+        else this.#becomeIdle();
       } else if (this.#session && !this.#session.scope.hasEnded && !this.#context.registry.isEmpty) {
         this.#session.update();
       } else {
@@ -83,6 +95,7 @@ export class Connection {
   }
 
   setStatus(changes) {
+    if (Object.entries(changes).every(([name, value]) => this.status[name] === value)) return;
     this.status = { ...this.status, ...changes };
     callHandler(this.#context.options.onStatus, this.status);
   }
@@ -92,7 +105,7 @@ export class Connection {
   }
 
   async #run() {
-    const { registry } = this.#context;
+    const { registry, http } = this.#context;
     const running = new Scope();
     this.#isRunning = true;
     this.#isAway = false;
@@ -101,27 +114,55 @@ export class Connection {
       if (this.#context.grants.areUsed) await this.#loadGrants();
       if (!this.#isNeeded) break;
       this.#skipsPause = false;
-      let { session, error } = await this.#connect();
-      if (error instanceof RefusedError && !this.#skipsPause) {
-        error = await examineRefusal(this.#context, session, error, this.#beginStep().signal);
-        this.#skipsPause ||= !error;
-      }
+      const { origin } = http;
+      const { session, error } = await this.#connect();
+      if (error instanceof RefusedError && !this.#skipsPause && (await this.#recover(session, error))) continue;
       if (this.#skipsPause || !this.#isNeeded) continue;
-      if (error?.withoutGrant && registry.setAside(error.withoutGrant)) continue;
-      this.#failures = session.hasOpened ? 0 : this.#failures + 1;
+      http.failOver(origin);
+      const wasHealthy = session.liveSince !== null && Date.now() - session.liveSince >= healthySession;
+      const hasEndedInOrder = !error || session.reconnectAfter !== null;
+      this.#failures = wasHealthy || hasEndedInOrder ? 0 : this.#failures + 1;
       // Others see a member leave that is away for 10 s, so its delays grow more slowly.
       const attempt = registry.isPresent ? this.#failures / 4 : this.#failures;
       await this.#pause(session.reconnectAfter ?? error?.delay ?? backoff(attempt), error);
     }
     running.end();
     this.#isRunning = false;
-    this.setStatus({ state: "closed", transport: undefined, retryIn: undefined });
+    this.#becomeIdle();
   }
 
-  /** A grant that cannot be renewed may still be valid. The application is told of the failure in any case. */
-  #loadGrants() {
+  #becomeIdle() {
+    this.setStatus({ state: this.#context.registry.idleState, transport: undefined, retryIn: undefined });
+  }
+
+  /** A grant that is due may still be valid. If it is not, the node leaves out that topic, and the others go on. */
+  async #loadGrants() {
     const { grants, registry } = this.#context;
-    return grants.load(grants.missing(filtersOf(registry.interests))).catch(() => {});
+    const due = grants.missing(filtersOf(registry.interests));
+    const scope = this.#beginStep();
+    scope.after(maxGrantWait, () => scope.end());
+    // The application is told of a failure in any case.
+    await abortable(grants.load(due), scope.signal).catch(() => {});
+  }
+
+  /** The node has refused a connection as a whole. Ends what is to blame, and returns whether to try again at once. */
+  async #recover(session, error) {
+    const { token, registry } = this.#context;
+    // A request has already been repeated with a new token.
+    if (isAboutAccess(error) && session.transport.Socket && token.isRenewable && !this.#hasNewToken) {
+      this.#hasNewToken = await token.renewAfterRefusal();
+      return this.#hasNewToken;
+    }
+    this.#hasNewToken = false;
+    const suspects = (session.suspects ?? registry.interests).filter((each) => !each.isStopped);
+    // Each filter has passed its own start. So a request with rooms has too many, or a member that is not valid.
+    const mayBeRooms =
+      !session.transport.Socket && !(error instanceof AuthenticationError || error instanceof AddressError);
+    const rooms = mayBeRooms ? suspects.filter((each) => each instanceof Room) : [];
+    const groups = [rooms.slice(maximumRoomsPerRequest), rooms.filter((room) => room.isEntered), rooms, suspects];
+    const culprits = groups.find((group) => group.length > 0) ?? [];
+    for (const each of culprits) registry.refuseWhole(each, error);
+    return culprits.length > 0;
   }
 
   /** Runs a session over the first transport that works, until it ends. Returns it, and why it has ended. */
@@ -139,11 +180,14 @@ export class Connection {
       const scope = this.#beginStep();
       session = new (transport.Socket ? SocketSession : RequestSession)(this.#context, transport, scope, {
         onOpen: (facts) => this.#opened(index, scope, facts),
+        onLive: () => this.setStatus({ state: "live" }),
         onWait: (error) => this.setStatus({ error }),
         reconnect: () => this.reconnect(),
       });
       this.#session = session;
-      this.setStatus({ state: "connecting", transport: name, retryIn: undefined, error });
+      // A reconnect that the client makes on purpose shows only if it fails, so that a banner does not flicker.
+      const isOnPurpose = this.status.state === "live" && !error;
+      if (!isOnPurpose) this.setStatus({ state: "connecting", transport: name, retryIn: undefined, error });
       let isTransportToBlame = false;
       try {
         const lack = transport.lack(options);
@@ -163,6 +207,7 @@ export class Connection {
 
   #opened(index, scope, facts) {
     this.#context.http.hasReachedNode = true;
+    this.#hasNewToken = false;
     if (index === 0) {
       this.#fallback = { index, until: 0, duration: firstFallbackTime };
     } else {
@@ -171,13 +216,14 @@ export class Connection {
       this.#fallback = { index, until: Date.now() + duration, duration: Math.min(longestFallbackTime, duration * 2) };
       scope.after(duration, () => this.reconnect());
     }
-    this.setStatus({ state: "connected", transport: this.#transports[index], error: undefined, ...facts });
+    const state = this.status.state === "live" ? "live" : "catching-up";
+    this.setStatus({ state, transport: this.#transports[index], error: undefined, ...facts });
   }
 
   #pause(delay, error) {
     const scope = this.#beginStep();
     if (!this.#isAway) scope.after(delay, () => scope.end());
-    this.setStatus({ state: "waiting", transport: undefined, retryIn: Math.round(delay), error });
+    this.setStatus({ state: "connecting", transport: undefined, retryIn: Math.round(delay), error });
     return new Promise((resolve) => onAbort(scope.signal, resolve));
   }
 

@@ -2,10 +2,15 @@
 
 import { itemsOfPage } from "../core/dispatcher.js";
 import { filtersOf, groupForRequests } from "../core/filters.js";
+import { ForbiddenError } from "../errors.js";
+import { maxGrantWait } from "../registry.js";
 import { Room } from "../room.js";
 import { abortable, backoff, Scope, throwIfAborted } from "../time.js";
 import { Watchdog } from "../transports/watchdog.js";
 import { Session } from "./session.js";
+
+const keepAliveRetryFor = 20_000; // The node waits one heartbeat for the answer to a ping.
+const maxGrantsPerKeepAlive = 100;
 
 /** One event stream or one series of long-polls. A session has several if its topics do not fit into one request. */
 class Part {
@@ -13,6 +18,10 @@ class Part {
   isReplaced = false;
   /** The filters of its latest request. */
   filters = [];
+  /** The grants that its latest request has. */
+  grants = new Set();
+  /** The name by which any node finds its event stream, once the stream has told it. */
+  stream = null;
 
   constructor(interests, parent) {
     this.interests = interests;
@@ -32,6 +41,9 @@ class Part {
 
 export class RequestSession extends Session {
   #parts = new Set();
+  #hasArranged = false;
+  #starting = new Set(); // the readers that read their start while the parts continue
+  #cancelArrangement = null;
   #changing = Promise.resolve(); // the latest change of the parts
   #cancelCheck = () => {};
   #finish = () => {};
@@ -48,6 +60,7 @@ export class RequestSession extends Session {
     const finished = new Promise((resolve) => {
       this.#finish = () => resolve(undefined);
     });
+    this.#hasArranged = true;
     this.#arrange();
     await abortable(finished, signal);
   }
@@ -55,19 +68,10 @@ export class RequestSession extends Session {
   update() {
     const interests = new Set(this.context.registry.interests);
     if (interests.size === 0) return this.connection.reconnect();
-    if (this.#parts.size === 0) return;
-    const placed = new Set([...this.#parts].flatMap((part) => part.interests));
-    const areAllPlaced = [...interests].every((each) => placed.has(each));
-    if (areAllPlaced && [...this.#parts].every((part) => part.isCurrent(interests))) return;
-    if (!this.hasOpened || this.#parts.size === 1) return this.connection.reconnect();
-    // The other parts can stay.
-    this.#changing = this.#changing.then(async () => {
-      await Promise.all(this.#unstarted.map((reader) => this.persist((signal) => this.startReader(reader, signal))));
-      await Promise.all(this.#groupsAtGap.map((group) => this.persist((signal) => this.#passGap(group, signal))));
-      if (this.scope.hasEnded) return;
-      this.#arrange();
-      this.planGrantRenewal();
-    });
+    if (!this.#hasArranged) return;
+    this.markLive([]);
+    for (const reader of this.#unstarted) if (!this.#starting.has(reader)) this.#start(reader);
+    this.#planArrangement();
   }
 
   /** A request cannot be asked whether it is alive, so each is replaced. The status changes only if that fails. */
@@ -82,8 +86,12 @@ export class RequestSession extends Session {
     });
   }
 
-  applyGrants(haveChanged) {
-    if (haveChanged && this.transport.holdsGrants) this.connection.reconnect();
+  applyGrants() {
+    if (!this.transport.holdsCredentials) return;
+    for (const part of [...this.#parts].filter((each) => this.#newGrantsFor(each).length > 0)) {
+      if (part.stream) this.#keepAlive(part);
+      else this.#replace(part);
+    }
   }
 
   get #unstarted() {
@@ -94,6 +102,44 @@ export class RequestSession extends Session {
     return groupForRequests(this.context.registry.readers.filter((reader) => reader.isAtGap));
   }
 
+  async #start(reader) {
+    this.#starting.add(reader);
+    await this.persist((signal) => this.startReader(reader, signal));
+    this.#starting.delete(reader);
+    this.#planArrangement();
+  }
+
+  /** Readers that start together get one new request, but one that is slow delays the others only briefly. */
+  #planArrangement() {
+    const arrange = () => {
+      this.#cancelArrangement?.();
+      this.#cancelArrangement = null;
+      this.#changing = this.#changing.then(async () => {
+        if (this.#isArranged) return;
+        await Promise.all(this.#groupsAtGap.map((group) => this.persist((signal) => this.#passGap(group, signal))));
+        if (this.scope.hasEnded) return;
+        this.#arrange();
+        this.planGrantRenewal();
+      });
+    };
+    if (this.#starting.size === 0) arrange();
+    else this.#cancelArrangement ??= this.scope.after(maxGrantWait, arrange);
+  }
+
+  /** The rooms, and the readers that have started. */
+  get #placeable() {
+    const { readers, readyRooms } = this.context.registry;
+    return new Set([...readers.filter((reader) => reader.cursor && !this.#starting.has(reader)), ...readyRooms]);
+  }
+
+  get #isArranged() {
+    const placeable = this.#placeable;
+    const placed = new Set([...this.#parts].flatMap((part) => part.interests));
+    return (
+      [...placeable].every((each) => placed.has(each)) && [...this.#parts].every((part) => part.isCurrent(placeable))
+    );
+  }
+
   /**
    * Moves readers past a gap, before others share a request with them. A quiet stream would leave them before it until
    * its next heartbeat. A subscription that has loaded after that gap would then get it again, and load again.
@@ -101,16 +147,16 @@ export class RequestSession extends Session {
   async #passGap(readers, signal) {
     const { http, registry } = this.context;
     const { filters, cursor } = registry.dispatcher.requestFor(readers);
-    const page = await http.poll(filters, { cursor }, { signal, keepsGrants: true });
+    const page = await http.poll(filters, { cursor, ...this.parametersFor(readers) }, { signal });
     throwIfAborted(signal);
+    if (page.refused) return this.refuse(readers, page.refused);
     for (const item of itemsOfPage(page)) registry.dispatcher.receive(item, readers, filters);
     for (const reader of readers) reader.isAtGap = false;
   }
 
   /** Gives each room and each reader that has started a part, and replaces the parts that have lost one. */
   #arrange() {
-    const { readers, readyRooms } = this.context.registry;
-    const unplaced = new Set([...readers.filter((reader) => reader.cursor), ...readyRooms]);
+    const unplaced = this.#placeable;
     for (const part of this.#parts) {
       if (part.isCurrent(unplaced)) part.interests.forEach((each) => unplaced.delete(each));
       else this.#drop(part);
@@ -124,8 +170,14 @@ export class RequestSession extends Session {
       this.#drop(part);
     }
     for (const group of groups) this.#follow(new Part(group, this.scope));
-    // What is left has not started yet.
+    // What is left has not started yet. A new session shows the application whether that fails.
     if (this.#parts.size === 0) this.connection.reconnect();
+  }
+
+  #replace(part) {
+    if (part.isReplaced || this.scope.hasEnded) return;
+    this.#drop(part);
+    this.#planArrangement();
   }
 
   #drop(part) {
@@ -158,20 +210,24 @@ export class RequestSession extends Session {
     } catch (error) {
       if (part.isReplaced) return;
       this.suspects ??= part.interests;
+      // The advice of a stream is for its orderly end.
+      this.reconnectAfter = null;
       this.scope.end(error);
     }
   }
 
   #requestOf(part) {
-    const { registry, options } = this.context;
-    const { filters, cursor } = registry.dispatcher.requestFor(part.readers.filter((reader) => !reader.isStopped));
-    part.filters = filters;
+    const { registry, options, grants } = this.context;
+    const readers = part.readers.filter((reader) => !reader.isStopped);
+    const { filters, cursor } = registry.dispatcher.requestFor(readers);
     const presence = filtersOf(part.rooms);
     const enter = filtersOf(part.rooms.filter((room) => room.isEntered));
+    Object.assign(part, { filters, grants: new Set(grants.tokens([...filters, ...presence])), stream: null });
+    const needsPings = enter.length > 0 && this.transport.holdsCredentials;
     return {
-      // A request needs at least one filter.
-      filters: filters.length > 0 ? filters : presence,
+      filters,
       cursor,
+      ...this.parametersFor(readers, "live", ...(needsPings ? ["ping"] : [])),
       ...(presence.length > 0 && { presence }),
       ...(enter.length > 0 && { enter, member: options.member?.id, memberData: options.member?.data }),
     };
@@ -179,9 +235,36 @@ export class RequestSession extends Session {
 
   #receive(item, part) {
     if (part.scope.hasEnded) return;
-    // The next request shows which interests are still refused.
-    if (item.op === "revoked") return this.connection.reconnect();
-    this.context.registry.dispatcher.receive(item, part.readers, part.filters);
-    this.receiveNotice(item, part.scope);
+    const { registry } = this.context;
+    if (item.op === "refused") this.refuse(part.interests, item.refused);
+    if (item.op === "revoked") registry.revoke(part.interests, item.topics);
+    if (item.op === "refused" || item.op === "revoked") return this.#replace(part);
+    if (item.op === "ping" || item.op === "auth-expires") part.stream = item.stream;
+    if (item.op === "ping") this.#keepAlive(part);
+    if (item.op === "live" || item.op === "closed") this.markLive(part.readers);
+    registry.dispatcher.receive(item, part.readers, part.filters);
+    this.receiveNotice(item, part.scope, () => this.#keepAlive(part));
+  }
+
+  #newGrantsFor(part) {
+    return this.context.grants.tokens(filtersOf(part.interests)).filter((grant) => !part.grants.has(grant));
+  }
+
+  /** A small request keeps a member present and renews the credentials of its stream, which is not opened again. */
+  async #keepAlive(part) {
+    const { http } = this.context;
+    const { stream } = part;
+    if (!stream || part.scope.hasEnded) return;
+    const unsent = this.#newGrantsFor(part);
+    part.grants = new Set(this.context.grants.tokens(filtersOf(part.interests)));
+    do {
+      const grants = unsent.splice(0, maxGrantsPerKeepAlive);
+      try {
+        await http.retry((signal) => http.keepAlive(stream, grants, signal), part.scope.signal, keepAliveRetryFor);
+      } catch (error) {
+        // The stream itself says when a topic has lost its grant. After any other failure, it may be dead.
+        if (!(error instanceof ForbiddenError)) return part.stream === stream && this.#replace(part);
+      }
+    } while (unsent.length > 0);
   }
 }

@@ -1,10 +1,10 @@
 // Keeps the presence of a WebSocket in line with the rooms of its client.
 
-import { errorOf } from "../errors.js";
+import { errorOf, isAboutAccess } from "../errors.js";
 
 export class SocketRooms {
   #session;
-  #requests = new Map(); // the latest for each room, as `{id, revision, isEntered, isRepeat}`
+  #requests = new Map(); // the latest for each room, as `{id, revision, isEntered}`
 
   constructor(session) {
     this.#session = session;
@@ -33,31 +33,20 @@ export class SocketRooms {
       const isNamed = item.op === "error" ? item.id === request.id : (item.topics ?? [item.topic]).includes(room.topic);
       if (!isNamed) continue;
       request.isEntered = false;
-      if (item.op === "revoked") {
-        // Asking again ends the room if it is still refused.
-        this.#request(room);
-      } else if (item.op === "error") {
-        const repeat = () => this.#isLatest(room, request) && this.#request(room, { isRepeat: true });
-        this.#session.refuse(room, errorOf(item), request.isRepeat ? null : repeat);
-      }
+      if (item.op !== "error") continue;
+      const error = errorOf(item);
+      if (isAboutAccess(error)) this.#session.refuse([room], [{ ...item, topic: room.topic }]);
+      else this.#session.context.registry.refuseWhole(room, error);
     }
   }
 
-  async #request(room, { isRepeat = false } = {}) {
+  #request(room) {
     const session = this.#session;
-    const { grants, options } = session.context;
-    const wasEntered = this.#requests.get(room)?.isEntered ?? false;
-    const request = { id: session.newID("r"), revision: room.revision, isEntered: wasEntered, isRepeat };
+    const wasEntered = this.#requests.get(room)?.isEntered;
+    const request = { id: session.newID("r"), revision: room.revision, isEntered: room.isEntered };
     this.#requests.set(room, request);
-    if (grants.missing(room.filters).length > 0) await grants.obtain(room.filters, room.lifetime.signal);
-    if (!this.#isLatest(room, request)) return;
-    request.isEntered = room.isEntered;
-    const change = room.isEntered ? { member: options.member ?? {} } : wasEntered && { leave: true };
+    const change = room.isEntered ? { member: session.context.options.member ?? {} } : wasEntered && { leave: true };
     session.sendGrants(room.filters);
     session.send({ op: "presence", id: request.id, topic: room.topic, ...change, events: true });
-  }
-
-  #isLatest(room, request) {
-    return this.#requests.get(room) === request && !room.lifetime.hasEnded;
   }
 }

@@ -1,8 +1,8 @@
 // A session over a WebSocket, which stays open while subscriptions and rooms come and go.
 
 import { filtersOf } from "../core/filters.js";
-import { errorOf, ForbiddenError, RefusedError } from "../errors.js";
-import { abortable, backoff, onAbort, pause } from "../time.js";
+import { errorOf, RefusedError } from "../errors.js";
+import { abortable, onAbort } from "../time.js";
 import { Session } from "./session.js";
 import { SocketRooms } from "./socket-rooms.js";
 import { SocketSubscriptions } from "./socket-subscriptions.js";
@@ -47,6 +47,7 @@ export class SocketSession extends Session {
     if (!this.isOpen) return;
     this.#subscriptions.update();
     this.#rooms.update();
+    this.markLive([]);
   }
 
   check() {
@@ -103,37 +104,15 @@ export class SocketSession extends Session {
     this.planGrantRenewal(topics);
   }
 
-  /**
-   * Handles the refusal of a new reader or of a room. If it is forbidden, `repeat` tries once more with a new token and
-   * new grants. The connection stays, so the client does not leave other rooms.
-   */
-  async refuse(interest, error, repeat) {
-    const listed = error.problem?.topics;
-    if (error instanceof ForbiddenError && repeat) {
-      await this.#replaceCredentials(listed ?? interest.filters);
-      if (!this.scope.hasEnded) repeat();
-      return;
-    }
-    // If a grant was refused, only that error says why.
-    const errors = (listed ?? interest.filters).map((topic) => this.#sentGrants.get(topic)?.error);
-    this.context.registry.refuse(interest, errors.find((each) => each instanceof RefusedError) ?? error, listed);
-  }
-
-  async #replaceCredentials(topics) {
-    const { token, grants } = this.context;
-    for (let attempt = 0; !this.scope.hasEnded; attempt += 1) {
-      try {
-        // A token that is already on its way may be older than the permission.
-        await token.get();
-        await token.renew();
-        await grants.replace(topics);
-        break;
-      } catch {
-        // The application has been told.
-        await pause(backoff(attempt), this.scope.signal);
-      }
-    }
-    for (const topic of topics) this.#sentGrants.delete(topic);
+  /** The connection stays, so the client does not leave other rooms. */
+  refuse(interests, refusals) {
+    const explained = refusals.map((refusal) => {
+      // If a grant was refused, only that error says why.
+      const { error } = this.#sentGrants.get(refusal.topic) ?? {};
+      this.#sentGrants.delete(refusal.topic);
+      return error instanceof RefusedError ? { ...error.problem, topic: refusal.topic } : refusal;
+    });
+    super.refuse(interests, explained);
   }
 
   // -- What the node sends
@@ -147,7 +126,10 @@ export class SocketSession extends Session {
 
   #receive(item) {
     if (item.op === "published" || (item.op === "error" && item.ref)) return this.#finishPublish(item);
-    if (item.op === "revoked") for (const topic of item.topics) this.#sentGrants.delete(topic);
+    if (item.op === "revoked") {
+      for (const topic of item.topics) this.#sentGrants.delete(topic);
+      this.context.registry.revoke(this.context.registry.interests, item.topics);
+    }
     if (item.op === "error" && item.id?.startsWith("g")) {
       for (const sent of this.#sentGrants.values()) if (sent.id === item.id) sent.error = errorOf(item);
     }

@@ -10,7 +10,7 @@ const maximumUnansweredRequests = 100; // The node closes a WebSocket on which 2
 export class SocketSubscriptions {
   #session;
   #dispatcher;
-  #wires = new Map(); // by ID, `{id, filters, readers, successor, predecessor, isRepeat}`
+  #wires = new Map(); // by ID, `{id, filters, readers, successor, predecessor, resumes, refused}`
   #placed = new WeakSet(); // the readers that have a wire, or will get one
   #waitingRequests = [];
   #unanswered = new Set(); // as `OP ID`
@@ -31,7 +31,7 @@ export class SocketSubscriptions {
       if (count <= maximumFiltersPerRequest) readers.push(reader);
       else this.#join(reader);
     }
-    if (readers.length > 0) this.#openWire(readers, { start: { cursor: this.#dispatcher.requestFor(readers).cursor } });
+    if (readers.length > 0) this.#openWire(readers, { cursor: this.#dispatcher.requestFor(readers).cursor });
   }
 
   update() {
@@ -54,13 +54,15 @@ export class SocketSubscriptions {
 
   receive(item) {
     if (["subscribed", "unsubscribed", "error"].includes(item.op)) this.#noteAnswer(item.id);
-    // Events and cursors are for the whole connection, and name no wire.
-    if (item.op === "event" || item.op === "cursor") return this.#dispatcher.receive(item, this.#dispatcher.readers);
+    // These are for the whole connection, and name no wire.
+    if (["event", "cursor", "stale"].includes(item.op)) return this.#dispatcher.receive(item, this.#dispatcher.readers);
     if (item.op === "revoked") return this.#revoke(item.topics);
     const wire = this.#wires.get(item.id);
     if (!wire) return;
+    if (item.op === "refused") wire.refused.push(item);
     if (item.op === "subscribed") this.#confirm(wire, item);
     if (item.op === "error") this.#refuse(wire, errorOf(item));
+    if (item.op === "live") this.#session.markLive(wire.readers);
     if (item.op === "gap") {
       this.#dispatcher.receive(item, wire.readers);
       // A stream has everything in order, so all that it has before `to` has come.
@@ -86,7 +88,10 @@ export class SocketSubscriptions {
   async #catchUp(reader) {
     const session = this.#session;
     while (this.#isWanted(reader)) {
-      if (!reader.isBehindStream) return reader.finishJoining();
+      if (!reader.isBehindStream) {
+        reader.finishJoining();
+        return session.markLive([reader]);
+      }
       const before = String(reader.cursor);
       const { cursor } = this.#dispatcher.requestFor([reader]);
       await session.persist((signal) => session.pollFor(reader, { cursor }, signal));
@@ -100,8 +105,10 @@ export class SocketSubscriptions {
   }
 
   #confirm(wire, item) {
+    if (wire.refused.length > 0) this.#leaveOut(wire, wire.refused);
     const unstarted = wire.readers.filter((reader) => !reader.cursor);
     this.#dispatcher.confirm(item, unstarted);
+    if (!wire.resumes) this.#session.markLive(wire.readers.filter((reader) => reader.isFollowing));
     if (wire.predecessor) {
       this.#closeWire(wire.predecessor);
       wire.predecessor = null;
@@ -118,43 +125,44 @@ export class SocketSubscriptions {
     // The node has no room for both. A new connection needs only the successor.
     if (wire.predecessor) return session.connection.reconnect();
     this.#wires.delete(wire.id);
+    if (error.problem.refused) return this.#leaveOut(wire, error.problem.refused);
     const readers = wire.readers.filter((reader) => !reader.isStopped);
     const [reader] = readers;
     if (!reader) return;
-    if (reader.isFollowing || !(error instanceof RefusedError)) {
-      // The session must end now, because its other events would move the cursors of these readers.
-      session.suspects = readers;
-      return session.scope.end(error);
-    }
-    const repeat = () => this.#isWanted(reader) && this.#openWire([reader], { isRepeat: true });
-    session.refuse(reader, error, wire.isRepeat ? null : repeat);
+    if (!reader.isFollowing && error instanceof RefusedError)
+      return session.context.registry.refuseWhole(reader, error);
+    // The session must end now, because its other events would move the cursors of these readers.
+    session.suspects = readers;
+    session.scope.end(error);
   }
 
-  /** The node has ended these topics. Their readers ask for them again, which ends those that are still refused. */
+  /** The readers of these topics stop before any further event can move their cursors. */
+  #leaveOut(wire, refusals) {
+    const topics = new Set(refusals.map(({ topic }) => topic));
+    wire.filters = wire.filters.filter((filter) => !topics.has(filter));
+    if (withAnyFilter(wire.readers, topics).length > 0) this.#session.refuse(wire.readers, refusals);
+  }
+
+  /** The node has ended these topics, and each wire that had no others. The registry has stopped their readers. */
   #revoke(topics) {
-    const wires = withAnyFilter(this.#wires.values(), topics);
-    const readers = withAnyFilter(this.#dispatcher.readers, topics);
-    // In the middle of a change, it is unknown what the node has ended.
-    const isChanging = readers.some((reader) => !reader.isFollowing) || wires.some((wire) => wire.successor);
-    if (isChanging) return this.#session.connection.reconnect();
-    const lost = new Set([...topics, ...readers]);
-    for (const wire of wires) {
+    const lost = new Set(topics);
+    for (const wire of withAnyFilter(this.#wires.values(), topics)) {
+      // In the middle of a change, it is unknown what the node has ended.
+      if (wire.successor) return this.#session.connection.reconnect();
       wire.filters = wire.filters.filter((filter) => !lost.has(filter));
-      wire.readers = wire.readers.filter((reader) => !lost.has(reader));
       if (wire.filters.length === 0 && !this.#unanswered.has(`subscribe ${wire.id}`)) this.#wires.delete(wire.id);
     }
-    for (const reader of readers) this.#join(reader);
-    this.update();
   }
 
-  #openWire(readers, { start = {}, predecessor = null, isRepeat = false } = {}) {
+  #openWire(readers, { cursor = undefined, predecessor = null } = {}) {
     const session = this.#session;
-    const wire = { id: session.newID("s"), filters: filtersOf(readers), readers, predecessor, isRepeat };
-    this.#wires.set(wire.id, wire);
+    const id = session.newID("s");
+    const wire = { id, filters: filtersOf(readers), readers, predecessor, resumes: Boolean(cursor), refused: [] };
+    this.#wires.set(id, wire);
     for (const reader of readers) this.#placed.add(reader);
     session.sendGrants(wire.filters);
-    const { commonParameters } = session.context.http;
-    this.#enqueue({ op: "subscribe", id: wire.id, topics: wire.filters, ...start, ...commonParameters });
+    const parameters = session.parametersFor(readers, ...(cursor ? ["live"] : []));
+    this.#enqueue({ op: "subscribe", id, topics: wire.filters, cursor, ...parameters });
     return wire;
   }
 

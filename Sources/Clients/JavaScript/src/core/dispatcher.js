@@ -4,6 +4,7 @@
 //
 //   {op: "event", event}     a message
 //   {op: "gap", gap}         some messages after the cursor may be gone
+//   {op: "stale", topics}    a current value has changed in a way that no event shows
 //   {op: "cursor", cursor}   everything up to here has been sent
 //   {op: "closed"}           nothing follows, because all topics are closed
 
@@ -11,20 +12,23 @@ import { Cursor, isAmongCurrentValues, notesOf, parsePosition } from "./cursor.j
 import { filtersOf, withAnyFilter } from "./filters.js";
 
 /** Returns the items of a poll's answer, in the order of a stream. */
-export function itemsOfPage({ gap, events, cursor, closed }) {
+export function itemsOfPage({ gap, stale = [], events, cursor, closed, live }) {
   return [
     ...(gap ? [{ op: "gap", gap }] : []),
+    ...(stale.length > 0 ? [{ op: "stale", topics: stale }] : []),
     ...events.map((event) => ({ op: "event", event })),
     { op: "cursor", cursor },
+    ...(live ? [{ op: "live" }] : []),
     ...(closed ? [{ op: "closed" }] : []),
   ];
 }
 
 export class Dispatcher {
   readers = new Set();
+  /** That of the latest cursor. */
+  cluster = null;
   #startShards = new Set(); // those in the cursors with which readers have started
   #children = new Set(); // the shards that splits have created
-  #cluster = null; // of the latest cursor
   #restart;
 
   /** `restart(reader)` must remove the reader, and add a new one that starts at its cursor. */
@@ -45,12 +49,9 @@ export class Dispatcher {
   requestFor(readers) {
     const filters = filtersOf(readers);
     if (readers.length === 0) return { filters };
-    // Notes that were made for other filters, or before one of the readers came, could hide a gap.
-    const { notes } = readers[0];
-    const noted = new Set(notes.filters);
-    const areValid = readers.every((reader) => reader.notes === notes) && filters.every((each) => noted.has(each));
-    const cursor = Cursor.smallest(readers.map((reader) => reader.cursor));
-    return { filters, cursor: `${cursor}${areValid ? notes.text : ""}` };
+    // Notes that were made before one of the readers came could hide a gap.
+    const notes = readers.every((reader) => reader.notes === readers[0].notes) ? readers[0].notesFor(filters) : "";
+    return { filters, cursor: `${Cursor.smallest(readers.map((reader) => reader.cursor))}${notes}` };
   }
 
   /** Takes an item of a stream that has these readers, and was requested with these filters. */
@@ -58,9 +59,21 @@ export class Dispatcher {
     switch (item.op) {
       case "event": {
         const position = this.#positionOf(item.event);
-        for (const reader of readers) reader.receive(item.event, position);
+        // The others move first, so that a handler finds the cursor after its message in all readers of its subscription.
+        const receivers = [];
+        for (const reader of readers) {
+          if (reader.wants(item.event.topic)) receivers.push(reader);
+          else reader.receive(item.event, position);
+        }
+        for (const reader of receivers) reader.receive(item.event, position);
         break;
       }
+      case "stale":
+        for (const reader of [...readers]) {
+          reader.isAtGap ||= reader.isFollowing;
+          reader.reportStale(item.topics);
+        }
+        break;
       case "gap":
         this.#receiveGap(item.gap, [...readers]);
         break;
@@ -80,6 +93,7 @@ export class Dispatcher {
     this.#noteCluster(page.cursor);
     if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
     if (page.gap) reader.reportGap(page.gap);
+    reader.reportStale(page.stale ?? []);
     if (reader.cursor) for (const event of page.events) reader.accept(event, this.#positionOf(event));
     else reader.acceptFirstPage(page);
     if (isAmongCurrentValues(page.cursor)) {
@@ -88,6 +102,7 @@ export class Dispatcher {
     }
     this.confirm(page, reader.cursor ? [] : [reader]);
     this.#advance([reader], page.cursor, reader.filters);
+    if (page.live) reader.reportLive();
     if (page.closed) reader.end();
   }
 
@@ -129,8 +144,8 @@ export class Dispatcher {
    */
   #noteCluster(cursor) {
     const cluster = cursor.split("~")[1];
-    if (cluster === this.#cluster) return;
-    this.#cluster = cluster;
+    if (cluster === this.cluster) return;
+    this.cluster = cluster;
     for (const reader of [...this.readers]) if (reader.cursor) this.#restart(reader);
   }
 

@@ -15,14 +15,15 @@ const noNotes = { text: "", filters: [] };
  * Reads the log for one subscription, from one start. It takes the items of a stream that can begin before its cursor
  * and can have the topics of others, and hands each of its own messages to `output` once and in order.
  *
- * `output` has `onStart()`, `onEvent(event)`, `onGap(gap)`, `onEnd()` and `onMove()`. Each of them may stop the reader.
+ * `output` has `onStart()`, `onEvent(event)`, `onGap(gap)`, `onEnd()`, `onMove()` and `onLive()`, and with `keepsState`
+ * also `onStale()`. Each of them may stop the reader.
  */
 export class Reader {
   /** Everything up to here has been handed over, or was reported as a gap. It is null until the start is confirmed. */
   cursor = null;
   /** The node's notes in its last cursor, as `{text, filters}`. They only keep it from repeating a gap. */
   notes = noNotes;
-  /** Whether its stream has had a gap. That does not move the cursor, so the next stream can have the gap again. */
+  /** Whether its stream has had a gap or `stale`. These move no cursor, so the next stream can have them again. */
   isAtGap = false;
   isStopped = false;
   /** Whether it has stopped because all its topics are closed. */
@@ -35,8 +36,9 @@ export class Reader {
   #joining = null; // `{target, events, hasEnded}`
   #cursorInFirstPage = () => null;
 
-  /** `start` has the parameters of the first poll: `cursor` and perhaps `added`, `since`, `last`, `retained`, or none. */
-  constructor(filters, start, output) {
+  /** `start` has the parameters of the first poll: `cursor`, `since`, `last`, `retained`, or none. */
+  constructor(filters, start, output, { keepsState = false } = {}) {
+    this.keepsState = keepsState;
     this.filters = filters;
     this.start = start;
     this.#output = output;
@@ -51,6 +53,12 @@ export class Reader {
   /** The cursor after the last event that was handed over, also before the start is confirmed. It can be null. */
   get reached() {
     return this.cursor ?? this.#cursorInFirstPage();
+  }
+
+  /** Returns the node's notes, unless they were made without one of these filters. They could then hide a gap. */
+  notesFor(filters) {
+    const noted = new Set(this.notes.filters);
+    return filters.every((filter) => noted.has(filter)) ? this.notes.text : "";
   }
 
   /** Hands over the answer to the poll with which it starts. The node has chosen these events, so none is skipped. */
@@ -95,7 +103,7 @@ export class Reader {
       this.#lastPosition = event.type === closedType ? null : event.position;
       this.#output.onMove();
     }
-    if (this.#wants(event.topic)) this.#output.onEvent(event);
+    if (this.wants(event.topic)) this.#output.onEvent(event);
   }
 
   /** The node has sent everything up to these places, even if no message matched. */
@@ -121,12 +129,24 @@ export class Reader {
     if (!this.isStopped) this.#output.onGap(gap);
   }
 
+  /** A current value of these filters has changed in a way that no event shows. */
+  reportStale(filters) {
+    if (this.keepsState && !this.isStopped && this.filters.some((each) => filters.includes(each))) {
+      this.#output.onStale();
+    }
+  }
+
+  /** It has everything up to the end of the log. */
+  reportLive() {
+    if (!this.isStopped) this.#output.onLive();
+  }
+
   /** The node says that nothing follows on any of its topics. */
   end() {
     if (!this.isStopped) this.#output.onEnd();
   }
 
-  #wants(topic) {
+  wants(topic) {
     return this.#exactFilters.has(topic) || this.#wildcardFilters.some((filter) => matches(filter, topic));
   }
 
@@ -157,7 +177,7 @@ export class Reader {
   /** Takes an event of the stream, which has each shard in order. */
   receive(event, position) {
     if (this.isFollowing) return this.accept(event, position);
-    if (!this.#joining?.target || !this.#wants(event.topic)) return;
+    if (!this.#joining?.target || !this.wants(event.topic)) return;
     const { target, events } = this.#joining;
     if (events.length >= maximumWaitingEvents) {
       // The log has what does not fit, so the polls continue up to there.

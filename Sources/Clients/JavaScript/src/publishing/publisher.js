@@ -260,12 +260,17 @@ export class Publisher {
         ? socket.publish(batch.events, topics, signal)
         : http.attempt((attempt) => http.publish(batch.events, token, batch.grants, attempt), signal);
     const late = () => new Error("no response in time");
+    const { origin } = http;
     try {
-      return { results: await this.#attempt(work, late, batch.bytes / slowestUpload) };
+      const results = await this.#attempt(work, late, batch.bytes / slowestUpload);
+      if (results.every(({ error }) => error?.status >= 500)) http.failOver(origin);
+      return { results };
     } catch (cause) {
       // Otherwise each later message would wait for the same dead connection.
       if (socket?.isOpen) socket.check();
-      return { error: http.explain(cause) };
+      const error = http.explain(cause);
+      if (error instanceof UnavailableError) http.failOver(origin);
+      return { error };
     }
   }
 
@@ -322,10 +327,10 @@ export class Publisher {
 
 /** Converts the node's answer to one message. */
 function resultOf(answer) {
-  if (!answer.error) return { value: answer };
-  return answer.error.code === "predecessor-missing" || answer.error.status === 424
-    ? {}
-    : { error: errorOf(answer.error) };
+  const { error } = answer;
+  if (!error) return { value: answer };
+  if (error.code === "predecessor-missing" || error.status === 424) return {};
+  return { error: errorOf(error.status === 409 ? { ...error, code: "topic-closed" } : error) };
 }
 
 /** The node rounds `retryAfter` up to whole seconds, although a rate of 20 a second has room again much sooner. */

@@ -1,26 +1,65 @@
 // The long-polling transport.
 
 import { itemsOfPage } from "../core/dispatcher.js";
+import { isAboutAccess, RefusedError } from "../errors.js";
 
 const waitSeconds = 25; // which is less than the timeout of common proxies
 const waitSecondsWithPresence = 5;
+const longestLag = 5_000; // between nodes. An older time means that a clock was set back.
+const mostRememberedTopics = 10_000;
 
 /** Sends one long-poll after another, until one fails. `request()` returns the `{filters, ...parameters}`. */
 export async function followLongPolls({ http, request, signal, onAnswer, onItem }) {
-  const { filters, cursor: start, presence = [], ...entering } = request();
+  const { filters: own, cursor: start, presence = [], enter, member, memberData, skipRefused, ...common } = request();
+  // A poll needs a filter.
+  const filters = own.length > 0 ? own : presence;
   // The first request does not wait, to find out quickly whether responses arrive.
   let parameters = { cursor: start, wait: 0 };
   // With `round`, no URL is repeated, so a cache may answer. Clients that get the same message have the same next URL.
   let round = 0;
+  const unstored = new UnstoredTimes();
   for (;;) {
-    const page = await http.poll(filters, parameters, { signal, keepsGrants: true });
+    const poll = (more) => http.poll(filters, { ...parameters, ...common, ...more }, { signal, keepsGrants: true });
+    // A poll that skips a topic would say so only after its wait. So the waiting ones fail, and are then repeated.
+    const pollAtOnce = () => poll({ wait: 0, round: undefined, skipRefused });
+    const page = await (parameters.wait === 0
+      ? pollAtOnce()
+      : poll().catch((error) => (isAboutAccess(error) ? pollAtOnce() : Promise.reject(error))));
+    if (page.refused) return onItem({ op: "refused", refused: page.refused });
     onAnswer();
     // A poll has no notices of presence, so this asks for the members.
-    const askMembers = async (topic) => onItem({ ...(await http.members(topic, signal)), op: "presence", topic });
-    await Promise.all(presence.map(askMembers));
-    for (const item of itemsOfPage(page)) onItem(item);
+    for (const item of await Promise.all(presence.map((topic) => askForMembers(http, topic, signal)))) onItem(item);
+    for (const item of itemsOfPage({ ...page, events: unstored.withoutRepeats(page.events) })) onItem(item);
     round = parameters.wait > 0 && page.cursor === parameters.cursor ? round + 1 : 0;
     const wait = presence.length > 0 ? waitSecondsWithPresence : waitSeconds;
-    parameters = { cursor: page.cursor, wait, round, ...entering };
+    parameters = { cursor: page.cursor, wait, round, ...{ enter, member, memberData } };
+  }
+}
+
+async function askForMembers(http, topic, signal) {
+  try {
+    return { ...(await http.members(topic, signal)), op: "presence", topic };
+  } catch (error) {
+    if (!(error instanceof RefusedError)) throw error;
+    return { op: "refused", refused: [{ ...error.problem, topic }] };
+  }
+}
+
+/**
+ * No cursor moves past an unstored message. So a poll that reaches a node or an event loop that is slightly behind gets
+ * those of the previous poll again, and a pointer would jump back.
+ */
+export class UnstoredTimes {
+  #newest = new Map(); // by topic
+
+  withoutRepeats(events) {
+    const isNew = ({ topic, time, stored }) => {
+      const age = stored === false ? this.#newest.get(topic) - Date.parse(time) : -1;
+      return !(age >= 0 && age < longestLag);
+    };
+    const kept = events.filter(isNew);
+    if (this.#newest.size > mostRememberedTopics) this.#newest.clear();
+    for (const { topic, time, stored } of kept) if (stored === false) this.#newest.set(topic, Date.parse(time));
+    return kept;
   }
 }

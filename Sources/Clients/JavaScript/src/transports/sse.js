@@ -8,20 +8,26 @@ import { firstAnswerTimeout } from "./watchdog.js";
 
 /** Reads an event stream until it ends. `request()` returns its `{filters, ...parameters}` as they are now. */
 export async function followEventStream({ http, request, signal, watchdog, onAnswer, onItem }) {
-  // The node asks for another request after a compressed start, and regularly from a member, as a sign of life.
+  // The node asks for another request after a compressed start, and from a member that has missed a ping.
   // That request is not compressed, or a client on a busy topic would never become live.
   for (let continues = true, catchesUp = true; continues; catchesUp = false) {
     continues = false;
     const { filters, ...parameters } = request();
-    const options = { signal, keepsGrants: true, catchesUp };
-    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, options);
-    if (!body) return onItem({ op: "closed" });
+    const options = { signal, catchesUp };
+    const { body, refused = [] } = await http.openEventStream(filters, { ...parameters, format: "json" }, options);
+    if (!body) return onItem(refused.length > 0 ? { op: "refused", refused } : { op: "closed" });
     const parser = new EventStreamParser();
+    // A stream begins with one notice for each topic that it leaves out. They become one item.
+    const pass = (item) => {
+      if (item.op === "refused") return void refused.push(item);
+      if (refused.length > 0 && item.op !== "drain") onItem({ op: "refused", refused: refused.splice(0) });
+      onItem(item);
+    };
     await readText(body, signal, (text) => {
       onAnswer();
       for (const fields of parser.parse(text)) {
         continues ||= fields.event === "tidings.reconnect";
-        for (const item of decoded(() => itemsOfEvent(fields))) onItem(item);
+        for (const item of decoded(() => itemsOfEvent(fields))) pass(item);
       }
     });
     // A longer absence would end the presence.
@@ -33,7 +39,7 @@ function itemsOfEvent(fields) {
   const { event, data, id, retry } = fields;
   const items = [];
   if (retry) items.push({ op: "drain", reconnectAfter: Number(retry) });
-  const notice = /^tidings\.(gap|presence|revoked|auth-expires|reconnect)$/.exec(event)?.[1];
+  const notice = /^tidings\.(gap|presence|refused|revoked|auth-expires|reconnect|live|stale|ping)$/.exec(event)?.[1];
   if (notice === "gap") items.push({ op: "gap", gap: decodeGap(JSON.parse(data)) });
   else if (notice === "reconnect") items.push({ op: "drain", reconnectAfter: null });
   else if (notice) items.push({ ...JSON.parse(data), op: notice });

@@ -9,6 +9,8 @@ import WebSocket from "ws";
 
 const clients = {};
 const subscriptions = {};
+const states = {};
+const connectionStates = new WeakMap(); // by client
 const workers = {};
 const calls = {}; // of publish that nobody awaits
 const notes = {}; // the retries of a client, or the filters that a subscription has lost
@@ -36,20 +38,27 @@ function describe({ topic, type = null, sender = null, data, properties, respons
 }
 
 function describeError(error) {
+  if (error.name === "AbortError") return { kind: "Cancelled", message: "" };
   if (!(error instanceof TidingsError)) throw error;
   return { kind: error.name, message: error.message, outcome: error.outcome, key: error.key };
 }
 
-async function publish(client, { topic, text, json, hex, size, correlation, ttl, ...given }, signal) {
+/** `call` is "publish", "set" or "clear". */
+async function write(call, { client, topic, text, json, hex, size, correlation, ttl, ...given }, signal) {
   const data = hex ? Buffer.from(hex, "hex") : size ? "x".repeat(size) : (text ?? json);
   const options = {
-    ...Object.fromEntries(Object.entries(given).filter(([, value]) => value !== null)),
-    ttl: ttl ? `${Math.ceil(ttl * 1000)}ms` : undefined,
+    ...given,
+    ttl: ttl && `${Math.ceil(ttl * 1000)}ms`,
     correlationData: correlation && Buffer.from(correlation, "hex"),
     signal,
   };
-  const { duplicate = false, dropped = false, position = null } = await client.publish(topic, data, options);
-  return { duplicate, dropped, position };
+  const result = await clients[client][call](topic, ...(call === "clear" ? [] : [data]), options);
+  return { duplicate: result.duplicate ?? false, dropped: result.dropped ?? false, position: result.position ?? null };
+}
+
+function checkedObject(data) {
+  if (typeof data === "object" && data !== null && Object.values(data).every(Number.isInteger)) return data;
+  throw new TypeError("expected an object of integers");
 }
 
 async function fetched(url, init) {
@@ -104,7 +113,9 @@ class Inbox {
         this.pull?.();
       });
     }
-    return this.items.splice(0, count);
+    const items = this.items.splice(0, count);
+    this.lastTaken = items.at(-1);
+    return items;
   }
 }
 
@@ -113,10 +124,12 @@ class Loop extends Inbox {
   #events;
   #next = null;
 
-  start(filters, start) {
+  start(filters, { consumer, ...start }) {
     return new Promise((resolve, reject) => {
-      this.#events = this.client.events(filters, this.options(start, resolve));
-      this.pull().then(() => (this.failure ? reject(this.failure) : resolve()));
+      const options = this.options(start, resolve);
+      this.#events = consumer ? this.client.consume(consumer, filters, options) : this.client.events(filters, options);
+      // A closed topic has no start. With `added`, the messages of the kept filters can come before it.
+      this.pull().then(() => (this.failure ? reject(this.failure) : start.added || resolve()));
     });
   }
 
@@ -126,7 +139,7 @@ class Loop extends Inbox {
         this.#next = null;
         this.hasEnded = done;
         if (done) this.wake?.();
-        else this.add(describe(value));
+        else this.add(Object.defineProperty(describe(value), "ack", { value: value.ack }));
       },
       (error) => this.fail(error),
     );
@@ -134,10 +147,9 @@ class Loop extends Inbox {
   }
 }
 
-/** Reads with `subscribe`, which continues without refused filters. A page joins a room with a further subscription. */
+/** Reads with `subscribe`, which continues without refused filters. */
 class Handlers extends Inbox {
   lost = [];
-  #byFilter = new Map();
 
   start(filters, start) {
     return new Promise((resolve, reject) => {
@@ -149,27 +161,16 @@ class Handlers extends Inbox {
         reject(error);
       };
       const options = { ...this.options(start, resolve), onError };
-      const subscription = this.client.subscribe(filters, (event) => this.add(describe(event)), options);
-      for (const filter of filters) this.#byFilter.set(filter, subscription);
+      this.client.subscribe(filters, (event) => this.add(describe(event)), options);
     });
-  }
-
-  async setFilters(filters, start = {}) {
-    for (const [filter, subscription] of this.#byFilter) {
-      if (filters.includes(filter)) continue;
-      subscription.unsubscribe();
-      this.#byFilter.delete(filter);
-    }
-    const added = filters.filter((filter) => !this.#byFilter.has(filter));
-    const [cursor] = await Promise.all(added.map((filter) => this.start([filter], start)));
-    return cursor ?? this.subscription.cursor;
   }
 }
 
 const commands = {
   features: () => [
-    ...["catch-up", "own-ca", "retry-reports", "newest", "grants", "partial-refusal", "changing-filters", "presence"],
+    ...["catch-up", "own-ca", "retry-reports", "newest", "grants", "partial-refusal", "presence"],
     ...["connection-check", "signing", "load", "moderation", "workers", "queue", "cancel"],
+    ...["addresses", "consumers", "members", "rooms", "values", "state", "connection-state"],
   ],
 
   reset() {
@@ -181,35 +182,71 @@ const commands = {
     }
   },
 
-  connect({ name, urls: [url], retryFor, tokenUrl, grantUrl, deflate }) {
+  connect({ name, urls, retryFor, tokenUrl, grantUrl, deflate }) {
     const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
     const grants =
       grantUrl &&
       (async (topics) => (await fetched(grantUrl, { method: "POST", body: JSON.stringify(topics) })).json());
     notes[name] = [];
-    clients[name] = connect(url, {
+    const seen = [];
+    clients[name] = connect(urls, {
       transports: [process.argv[2]],
       WebSocket: deflate ? WebSocket : Uncompressed,
       retryFor: retryFor * 1000,
       token,
       grants,
       onError: (error) => notes[name].push(error.message),
-      onStatus: ({ state, error }) => state === "waiting" && error && notes[name].push(error.message),
+      onStatus({ state, error, retryIn }) {
+        if (state !== seen.at(-1)) seen.push(state);
+        if (error && retryIn !== undefined) notes[name].push(error.message);
+      },
     });
+    connectionStates.set(clients[name], seen);
   },
 
   reported: ({ name }) => notes[name],
   checkConnection: ({ client }) => clients[client].checkConnection(),
 
-  publish: ({ client, ...message }) => publish(clients[client], message, control.signal),
+  publish: (message) => write("publish", message, control.signal),
+  set: (message) => write("set", message, control.signal),
+  clear: (message) => write("clear", message, control.signal),
+
+  async get({ client, topic }) {
+    const { value, version } = await clients[client].get(topic, { signal: control.signal });
+    return { version, value: value ? describe(value) : null };
+  },
+
+  async state({ name, client, filter, maxBytes, expectsJson }) {
+    const copy = {};
+    const invalid = new Set();
+    const onChange = (_, changes) => {
+      for (const topic of changes.removed) delete copy[topic];
+      for (const { topic, data } of changes.changed) copy[topic] = data;
+      for (const topic of [...changes.removed, ...changes.changed.map(({ topic }) => topic)]) invalid.delete(topic);
+      for (const { topics } of changes.invalid) invalid.add(topics[0]);
+    };
+    const inbox = new Inbox(clients[client]);
+    subscriptions[name] = inbox;
+    const options = { maxBytes, decode: expectsJson ? checkedObject : undefined, signal: inbox.lifetime.signal };
+    states[name] = { copy, invalid, state: inbox.client.state(filter, onChange, options) };
+    await states[name].state.whenComplete();
+  },
+
+  values({ name }) {
+    const { state, copy, invalid } = states[name];
+    if (state.error) throw state.error;
+    const errors = Object.fromEntries([...invalid].map((topic) => [topic, "InvalidValueError"]));
+    const values = Object.fromEntries([...state.values].map(([topic, { data }]) => [topic, data]));
+    return { complete: state.isComplete, values: { ...errors, ...values }, copy: { ...errors, ...copy } };
+  },
 
   async enqueue({ name, client, messages, interval }) {
     calls[name] = [];
     for (const message of messages) {
       const cancellation = new AbortController();
-      const outcome = publish(clients[client], message, cancellation.signal).then(
+      const outcome = write("publish", { ...withoutNulls(message), client }, cancellation.signal).then(
         (value) => ({ value }),
-        (error) => ({ error: error.name === "AbortError" ? { kind: "Cancelled", message: "" } : describeError(error) }),
+        (error) => ({ error: describeError(error) }),
       );
       calls[name].push({ outcome, cancellation });
       if (interval) await sleep(interval * 1000);
@@ -220,17 +257,20 @@ const commands = {
   cancel: ({ name, index }) => calls[name][index].cancellation.abort(),
   close: ({ client }) => clients[client].close(),
 
-  async subscribe({ name, client, filters, newest, continues, changes, ...start }) {
+  async subscribe({ name, client, filters, newest, continues, ...start }) {
     const source = newest ? connect(clients[client].base, { ...clients[client].options, newest }) : clients[client];
-    const inbox = new (continues || changes ? Handlers : Loop)(source);
+    const inbox = new (continues ? Handlers : Loop)(source);
     subscriptions[name] = inbox;
     notes[name] = inbox.lost;
-    await (changes ? inbox.setFilters(filters, start) : inbox.start(filters, start));
+    await inbox.start(filters, start);
   },
 
   take: ({ name, count }) => subscriptions[name].take(count),
   cursor: ({ name }) => subscriptions[name].subscription.cursor,
-  setFilters: ({ name, filters }) => subscriptions[name].setFilters(filters),
+  add: ({ name, filter, ...start }) => subscriptions[name].subscription.add(filter, start),
+  remove: ({ name, filter }) => subscriptions[name].subscription.remove(filter),
+  acknowledge: ({ name }) => subscriptions[name].lastTaken.ack(),
+  connectionStates: ({ name }) => connectionStates.get(subscriptions[name].client),
   unsubscribe: ({ name }) => subscriptions[name].lifetime.abort(),
 
   async history({ client, topic, count, before, upTo }) {
@@ -253,6 +293,11 @@ const commands = {
   },
 
   members: ({ name }) => [...subscriptions[name].room.members.values()].map(({ id, data = null }) => ({ id, data })),
+
+  async queryMembers({ client, topic }) {
+    const { count, members } = await clients[client].members(topic);
+    return { count, members: members.map(({ id, data = null }) => ({ id, data })) };
+  },
 
   signToken: ({ secret, user, expiresIn, ...permissions }) =>
     createToken(secret, user, { ...permissions, expiresInSeconds: expiresIn }).catch(asInvalidRequest),
@@ -288,14 +333,17 @@ const commands = {
   disconnect: async ({ client, user }) => (await clients[client].disconnect(user)).connections,
 };
 
+function withoutNulls(command) {
+  return Object.fromEntries(Object.entries(command).filter(([, value]) => value !== null));
+}
+
 async function run({ id, op, ...options }) {
   try {
     console.log(JSON.stringify({ id, value: await commands[op](options) }));
   } catch (error) {
-    if (error.name === "AbortError") return;
     console.log(JSON.stringify({ id, error: describeError(error) }));
   }
 }
 
 setMaxListeners(0);
-for await (const line of createInterface({ input: process.stdin })) run(JSON.parse(line));
+for await (const line of createInterface({ input: process.stdin })) run(withoutNulls(JSON.parse(line)));
