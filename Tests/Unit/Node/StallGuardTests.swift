@@ -25,7 +25,8 @@ struct StallGuardTests {
         case .otherBroker: [.brokerReplies(replies, from: NodeID(2))]
         case .link: [.toRemoteEdges(replies.map { AddressedReply(edge: EdgeLoopID(1 << 16), reply: $0) })]
         }
-      stallGuard.prepare(&messages, receipts: receipts, at: now)
+      var undelivered: [UndeliveredRequest] = []
+      stallGuard.prepare(&messages, receipts: receipts, at: now, undelivered: &undelivered)
       return messages.flatMap { message -> [ShardReply] in
         switch message {
         case .localReplies(let kept), .brokerReplies(let kept, _): kept
