@@ -36,10 +36,8 @@ def test_rules_and_cases_match():
 
 
 def test_every_feature_has_a_case():
-    assert (
-        set().union(*(features for _, features in shared_cases())) - adapters.UPCOMING
-        == adapters.features() - adapters.UPCOMING
-    )
+    """`message-cursors` is checked within cases that run for all libraries"""
+    assert set().union(*(features for _, features in shared_cases())) | {"message-cursors"} == adapters.features()
 
 
 def test_every_library_is_in_the_table():
@@ -51,10 +49,7 @@ def test_table_of_features(name):
     """The manual says that a library lacks a feature exactly if its adapter does. This also reports a missing toolchain"""
     for variant, command in adapters.build(name).items():
         with Library(variant, command) as library:
-            assert (
-                set(library.call("features")) - adapters.UPCOMING
-                == adapters.features_in_manual()[name] - adapters.UPCOMING
-            )
+            assert set(library.call("features")) == adapters.features_in_manual()[name]
 
 
 class ShortRunTests(clients_cluster.LibrariesTestCase):

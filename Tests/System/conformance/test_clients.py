@@ -377,7 +377,6 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         set_rules("")
         self.each(lambda library: self.fails("ForbiddenError", "lost", lambda: library.subscription.take(1)))
 
-    @needs("grants")
     def test_grants(self):
         """A client asks for the grant of each room, outlives a grant that expires, and loses only the room that is taken from it"""
 
@@ -586,14 +585,13 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 client = library.connect(
                     url,
                     token_url=self.enterContext(website(lambda _, issued=issued: (200, {}, issued))).url,
-                    grant_url=grants if "grants" in library.features else None,
+                    grant_url=grants,
                     retry_for=1 if kind == "UnavailableError" else PATIENCE,
                 )
                 told = [self.fails(kind, ".", lambda: client.publish("private", "")).message]
                 if kind != "UnavailableError":
                     told.append(self.fails(kind, ".", lambda: client.subscribe("private").take(1)).message)
-                if "retry-reports" in library.features:
-                    told += library.call("reported", name=client.name)
+                told += library.call("reported", name=client.name)
                 for secret in (issued, grant):
                     self.assertNotIn(secret.rsplit(".", 1)[1], " ".join(told))
 
@@ -619,9 +617,8 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
-    # -- Optional features
+    # -- Several addresses, grants, and optional features
 
-    @needs("addresses", "message-cursors")
     def test_several_addresses(self):
         """A client changes to the next address, and the cursor of each item resumes exactly after it"""
 
@@ -633,7 +630,8 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             for number in range(6):
                 library.client.publish(f"{library.topic}/{number}", str(number))
             items = library.subscription.take(6)
-            for index, item in enumerate(items[:-1], 1):
+            self.assertCountEqual([item["text"] for item in items], numbers(6))
+            for index, item in enumerate(items[:-1] if "message-cursors" in library.features else [], 1):
                 rest = library.client.subscribe(f"{library.topic}/+", cursor=item["cursor"]).texts(6 - index)
                 self.assertCountEqual(rest, [later["text"] for later in items[index:]])
 
@@ -669,7 +667,6 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         tokens, grants = (self.enterContext(website(each)) for each in (lambda _: (200, {}, issued), answer))
         return library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
 
-    @needs("grants", "retry-reports")
     def test_many_grants(self):
         """A client asks for up to 500 grants at once, leaves out what the token allows, and reports each failure of the function"""
 
@@ -688,7 +685,6 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
-    @needs("grants", "partial-refusal")
     def test_losing_one_of_many(self):
         """A subscription continues without the rooms that it never had or loses, misses nothing of the others, and fails with the last"""
 
@@ -728,7 +724,6 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         admin = {"Authorization": f"Bearer {token(user='root')}"}
         self.each(check)
 
-    @needs("grants", "partial-refusal")
     def test_listed_refusal(self):
         """A client learns all refused filters from one answer, and finds the room of a bad grant too"""
 
@@ -758,7 +753,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
-    @needs("load", "retry-reports")
+    @needs("load")
     def test_load(self):
         """A client reports and repeats a load that hangs, loads again after a gap, and continues at its cursor"""
 
@@ -800,7 +795,6 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
-    @needs("retry-reports")
     def test_malformed_event(self):
         """A client reports a malformed event, and no cursor passes it"""
 

@@ -92,7 +92,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
         answer = self.node.get(path, {"Authorization": f"Bearer {token(user='root')}"})[2]
         return [event["data"] for event in json.loads(answer)["events"]]
 
-    @needs("queue")
     def test_order_of_calls(self):
         """100 calls that nobody awaits are stored once and in order, through lost responses, a 429 and a killed node"""
 
@@ -125,7 +124,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
         self.node.start()
         self.each(check)
 
-    @needs("queue")
     def test_chain(self):
         """Each message of a batch names the one before it, and a message that is retried stays ahead of the later ones"""
 
@@ -146,7 +144,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_no_late_retry(self):
         """A refused message is not sent again when a later one is stored, as can happen behind a duplicate"""
 
@@ -158,7 +155,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_unknown_outcome(self):
         """When a message ends as unknown, those that wait behind it are not sent. Later calls start afresh"""
 
@@ -182,7 +178,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_bad_message_fails_alone(self):
         """A message that is invalid, too large, forbidden or loses its If-Match gets its own error, and the others are stored"""
         bad = [
@@ -203,7 +198,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_burst(self):
         """2,000 publishes to different topics need at most 8 connections and 100 requests"""
 
@@ -218,7 +212,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_refused_topic(self):
         """A topic that a node refuses for now holds up no other"""
 
@@ -236,7 +229,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue", "grants")
     def test_topic_without_grant(self):
         """A topic whose grant hangs, fails or is another user's holds up no other, also if they were asked for together"""
 
@@ -271,7 +263,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_full_queue_and_close(self):
         """The queue takes 32 MiB. When the client is closed, each call learns whether its message may be stored"""
 
@@ -292,7 +283,7 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue", "cancel")
+    @needs("cancel")
     def test_cancel(self):
         """A call that is cancelled in the queue is never sent. One that is on its way stays ahead of the later ones"""
 
@@ -311,7 +302,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_dropped(self):
         """An unstored message that waits for a second or fails is dropped without an error, unless it is invalid or forbidden"""
 
@@ -337,7 +327,6 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("queue")
     def test_pointer(self):
         """A pointer that moves 60 times a second under `messages 20/s` never jumps back, and no call fails"""
 

@@ -114,7 +114,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             grant_url=self.enterContext(website(answer)).url,
         )
 
-    @needs("rooms")
     def test_add_and_remove(self):
         """Each added filter has its own start and its own result, and a subscription can be empty"""
 
@@ -148,7 +147,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_forty_rooms(self):
         """A phone returns and adds 40 rooms with their last 50 messages. One shard and eight give it the same"""
         rooms = [f"open/forty/{number}" for number in range(40)]
@@ -171,7 +169,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             self.store(node, [*events, {"topic": "open/forty-lobby", "data": "missed"}])
         self.each(check)
 
-    @needs("rooms")
     def test_add_while_behind(self):
         """`add` finishes although the application does not read, and the buffer is full"""
 
@@ -188,7 +185,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_add_without_grant(self):
         """A room whose grant hangs or fails holds up neither the rooms that are there nor those that are added"""
 
@@ -218,7 +214,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_many_bad_grants(self):
         """Each room gets its true result, although a node checks no more grants of a request after 16 bad ones"""
 
@@ -244,7 +239,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_set_aside(self):
         """A room that needs a new grant while the backend fails is set aside, and later continues where it stopped"""
 
@@ -280,7 +274,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_stays_in_rooms(self):
         """Through a failing backend, cuts, kills and splits, each stay in a room is one piece of the log, from its start on"""
         node = self.enterContext(Node(*self.access, "--shards", "1"))
@@ -355,7 +348,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
                 is_over.set()
             publishing.result()
 
-    @needs("rooms")
     def test_added_later(self):
         """An application that starts with a stored cursor and more filters misses nothing, and gets no history of the new ones"""
 
@@ -374,7 +366,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_history_of_joined_room(self):
         """The history up to the cursor of a start or an `add` ends exactly where the subscription begins, also over several pages"""
 
@@ -427,7 +418,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
         self.each(check)
 
     @pytest.mark.slow
-    @needs("presence", "rooms")
+    @needs("presence")
     def test_idle_presence(self):
         """An idle member of 100 rooms with 20 members each transfers at most 2 MB an hour, with tokens for ten minutes"""
         node = self.enterContext(Node(*self.access, "--heartbeat", "3s"))
@@ -508,7 +499,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             )
         )
 
-    @needs("connection-state")
     def test_connection_state(self):
         """The connection state says when a subscription is live, when it is not, and when it is live again"""
 
@@ -539,7 +529,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("rooms")
     def test_breaking_streams(self):
         """A client backs off if each of its streams breaks just after it has started"""
 

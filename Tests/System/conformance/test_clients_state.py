@@ -6,7 +6,6 @@ import random
 
 from harness import clients_cluster
 from harness.clients import PATIENCE, Failure
-from harness.clients_cluster import needs
 from harness.stored import succeed
 from harness.node import Node, until
 
@@ -37,7 +36,6 @@ class StateTests(clients_cluster.AdaptersTestCase):
         super().setUp()
         self.add_balancers(self.node)
 
-    @needs("values")
     def test_compare_and_set(self):
         """`get` returns the version for a conditional write, also without a value. Of two writers, one gets a ConflictError"""
 
@@ -76,7 +74,6 @@ class StateTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("state")
     def test_state(self):
         """A state begins with all current values, and follows those that are set, cleared, removed, deleted and expire"""
 
@@ -116,7 +113,6 @@ class StateTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("state")
     def test_bad_values(self):
         """A value that is not the expected JSON is an error of its topic, and too many values end only their state"""
 
@@ -139,7 +135,6 @@ class StateTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("state")
     def test_state_through_faults(self):
         """After random changes during outages, also beyond the retention and through a restore, each state equals the node's values"""
         options = ("--retention", "1h,1MiB")

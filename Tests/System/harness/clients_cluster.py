@@ -63,7 +63,7 @@ class AdaptersTestCase(unittest.TestCase):
     def start_adapter(cls, name, command):
         library = cls.enterClassContext(Library(name, command, cls.ca_file))
         library.features = set(library.call("features"))
-        unknown = library.features - adapters.features() - adapters.UPCOMING
+        unknown = library.features - adapters.features()
         assert not unknown, f"unknown features: {unknown}"
         cls.started.append(library)
 

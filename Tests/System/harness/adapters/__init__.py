@@ -19,9 +19,6 @@ NAMES = [module.name for module in pkgutil.iter_modules([str(FOLDER)])]
 SELECTION = os.environ.get("TIDINGS_LIBRARIES", "")
 FOREIGN_COMMAND = shlex.split(os.environ.get("TIDINGS_ADAPTER", ""))
 NOT_SELECTED = "Not for the selected libraries: "
-# Until all libraries have these, their cases run for the adapters that declare them.
-UPCOMING = {"queue", "cancel", "rooms", "state", "values", "connection-state", "members"}
-UPCOMING |= {"changing-filters", "grants", "partial-refusal", "addresses", "consumers", "moderation"}
 
 
 def nothing_to_run(reason):

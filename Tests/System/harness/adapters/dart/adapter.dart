@@ -63,10 +63,8 @@ Future<Object?> run(Command command) async {
   switch (command['op']) {
     case 'features':
       return [
-        ...['catch-up', 'addresses', 'own-ca', 'retry-reports', 'newest'],
-        ...['message-cursors', 'grants', 'partial-refusal', 'presence'],
-        ...['connection-check', 'queue', 'rooms', 'values'],
-        ...['state', 'connection-state'],
+        ...['catch-up', 'own-ca', 'newest', 'message-cursors'],
+        ...['presence', 'connection-check'],
       ];
     case 'reset':
       for (final client in clients.values) {

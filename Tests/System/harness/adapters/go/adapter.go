@@ -141,7 +141,7 @@ func run(c command) (any, error) {
 	}
 	switch c.Op {
 	case "features":
-		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest partial-refusal rooms values state connection-state members signing consumers workers grants moderation queue cancel"), nil
+		return strings.Fields("catch-up own-ca message-cursors newest cancel members signing consumers workers moderation"), nil
 	case "reset":
 		for _, each := range named.Range {
 			if cl, ok := each.(*client); ok {

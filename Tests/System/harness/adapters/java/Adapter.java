@@ -42,9 +42,8 @@ import tidings.*;
 
 /** Runs the commands of ../README.md with the Java library. */
 public final class Adapter {
-  static final List<String> FEATURES = List.of("catch-up", "addresses", "own-ca", "retry-reports", "message-cursors",
-      "newest", "grants", "partial-refusal", "rooms", "values", "state", "connection-state", "members", "presence",
-      "connection-check", "signing", "consumers", "workers", "moderation", "queue", "cancel");
+  static final List<String> FEATURES = List.of("catch-up", "own-ca", "message-cursors", "newest", "cancel", "members",
+      "presence", "connection-check", "signing", "consumers", "workers", "moderation");
   static final Gson GSON = new GsonBuilder().serializeNulls().create();
   static final HexFormat HEX = HexFormat.of();
   static final OkHttpClient HTTP = new OkHttpClient.Builder().readTimeout(Duration.ofSeconds(120)).build();

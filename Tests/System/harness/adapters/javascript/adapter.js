@@ -168,9 +168,8 @@ class Handlers extends Inbox {
 
 const commands = {
   features: () => [
-    ...["catch-up", "own-ca", "retry-reports", "newest", "grants", "partial-refusal", "presence"],
-    ...["connection-check", "signing", "load", "moderation", "workers", "queue", "cancel"],
-    ...["addresses", "consumers", "members", "rooms", "values", "state", "connection-state"],
+    ...["catch-up", "own-ca", "newest", "cancel", "presence", "connection-check"],
+    ...["signing", "members", "consumers", "workers", "load", "moderation"],
   ],
 
   reset() {

@@ -18,10 +18,7 @@ TLS = ssl.create_default_context()  # Each client would take long to load its ow
 
 
 async def features():
-    return (
-        "catch-up addresses own-ca retry-reports message-cursors newest grants partial-refusal signing "
-        "consumers load moderation workers queue cancel members rooms values state connection-state"
-    ).split()
+    return "catch-up own-ca message-cursors newest cancel signing members consumers load moderation workers".split()
 
 
 async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None, caFile=None, deflate=False):
@@ -128,7 +125,7 @@ async def values(name):
     return {"complete": state.is_complete, "values": dict(state) | errors, "copy": copies[name]}
 
 
-async def subscribe(name, client, filters, continues=False, changes=False, **start):
+async def subscribe(name, client, filters, continues=False, **start):
     notes[name], connection_states[name] = [], ["connecting"]
     subscriptions[name] = await clients[client].subscribe(
         filters,

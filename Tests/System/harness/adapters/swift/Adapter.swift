@@ -93,9 +93,8 @@ enum Adapter {
     switch command.op! {
     case "features":
       return [
-        "addresses", "retry-reports", "message-cursors", "newest", "grants", "partial-refusal", "connection-check",
-        "consumers", "load", "moderation", "catch-up", "presence", "signing", "workers",
-        "queue", "cancel", "rooms", "values", "state", "connection-state", "members",
+        "catch-up", "message-cursors", "newest", "cancel", "presence", "connection-check", "signing", "members",
+        "consumers", "workers", "load", "moderation",
       ]
     case "reset":
       for task in tasks { task.cancel() }
