@@ -24,6 +24,13 @@ const (
 	longestJobWait    = 12 * time.Hour  // a node's limit for AckWait, and for the delay of a retry
 	longestRetryDelay = 5 * time.Minute // unless RetryDelay itself is longer
 	leavingTime       = 5 * time.Second
+	mostPositions     = 1024 // in one acknowledgement
+	// ackPatience is how long acknowledgements wait for the answer to earlier ones, whose node may hang.
+	ackPatience = 250 * time.Millisecond
+	// cancelWithin is the time after which a handler whose context has ended counts as stuck.
+	cancelWithin = time.Second
+	// reconnectWithin applies while the worker has jobs. The group may keep them for only two seconds.
+	reconnectWithin = 250 * time.Millisecond
 )
 
 // errTokenExpired ends a stream, but is no failure: the next stream has a new token.
@@ -62,13 +69,16 @@ type WorkOptions struct {
 	Attempts int
 	// RetryDelay is the time before the second attempt, 1 s by default. It doubles with each attempt, up to 5 minutes.
 	RetryDelay time.Duration
+	// TimeLimit is the time after which an attempt has failed, and the context of its handler ends. By default, there is
+	// none. A handler that goes on uses one of the Concurrency places until it returns.
+	TimeLimit time.Duration
 }
 
 // Work joins a consumer group, and calls the handler for each of its jobs. Workers with the same user, group and filter
 // share the messages. Failed jobs and gaps are logged. The options may be nil.
 //
 // When ctx ends, Work gives back the jobs that have not started, waits for the running ones, and returns nil. The
-// context of a handler has the values of ctx, but ends only when the client is closed. Work also stops in this way after
+// context of a handler has the values of ctx, but ends only with the TimeLimit or the client. Work also stops in this way after
 // an error that no retry can mend, and returns that error.
 func (c *Client) Work(ctx context.Context, group, filter string, handler Handler, options *WorkOptions) error {
 	o := orZero(options)
@@ -80,11 +90,13 @@ func (c *Client) Work(ctx context.Context, group, filter string, handler Handler
 	}
 
 	w := &worker{WorkOptions: o, client: c, group: group, filter: filter, handler: handler, held: map[string]*heldJob{}}
+	w.placesChanged = make(chan struct{}, 1)
 	var stop, release context.CancelFunc
 	w.life, release = both(context.WithoutCancel(ctx), c.life)
 	defer release()
 	w.accepting, stop = both(ctx, c.life)
 
+	go w.keepJobs()
 	err := w.run()
 	stop()
 	w.releaseWaiting()
@@ -105,6 +117,8 @@ func (o WorkOptions) check() error {
 		return errorf(ErrInvalidRequest, "AckWait must be whole seconds, between 1s and %v.", longestJobWait)
 	case o.RetryDelay < 0 || o.RetryDelay > longestJobWait:
 		return errorf(ErrInvalidRequest, "RetryDelay must be between 0 and %v.", longestJobWait)
+	case o.TimeLimit < 0:
+		return errorf(ErrInvalidRequest, "TimeLimit must not be negative.")
 	case o.Start.since == "":
 		return errorf(ErrInvalidRequest, "The Start of a consumer group must be Earliest, Latest or Since.")
 	}
@@ -121,16 +135,34 @@ type worker struct {
 	life      context.Context // ends only with the client
 	tasks     sync.WaitGroup
 
-	mu      sync.Mutex
-	held    map[string]*heldJob // by position: the jobs that wait or run
-	waiting []*heldJob
-	running int
+	placesChanged chan struct{}
+
+	mu              sync.Mutex
+	held            map[string]*heldJob // by position: the jobs that wait or run
+	waiting         []*heldJob
+	running         int
+	stuck           int      // handlers that still run after their time limit
+	finished        []string // the positions that wait to be acknowledged
+	isAcknowledging bool
+	streamID        string // empty between two streams
+	streamLimit     int
 }
 
 type heldJob struct {
 	Job
-	lost          bool // The node has said that this attempt is over.
-	stopExtending context.CancelFunc
+	lost bool // The node has said that this attempt is over.
+}
+
+// A jobName names one attempt in a request, or in a node's list of the jobs that the worker has lost.
+type jobName struct {
+	Position string `json:"position"`
+	Attempt  int    `json:"attempt"`
+}
+
+func (w *worker) places() int {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.Concurrency - w.stuck
 }
 
 // run reads one stream after another, until the worker stops.
@@ -146,32 +178,69 @@ func (w *worker) run() error {
 
 	failures := 0
 	for hasJoined := false; w.accepting.Err() == nil; hasJoined = true {
-		s, id, err := w.join(connected, hasJoined)
+		limit := w.places()
+		if limit == 0 {
+			select {
+			case <-w.placesChanged:
+			case <-w.accepting.Done():
+			}
+			continue
+		}
+		s, id, err := w.join(connected, limit, hasJoined)
 		if err != nil {
 			return err
 		}
+		w.setStream(id, limit)
+		w.spawn(w.adjustLimit)
 		err = w.receive(connected, s, id)
-		// The node keeps the jobs of a stream that has ended for only two seconds.
-		w.client.failOver(s.node)
-		w.extendAll()
+		w.setStream("", 0)
+		if limit == w.places() {
+			w.client.failOver(s.node)
+		}
+		w.releaseWaiting()
+		go w.extendAll() // This keeps the jobs if joining takes long.
 		if time.Since(s.began) > longestBackoff {
 			failures = 0
 		}
-		if failures++; w.accepting.Err() == nil && err != errTokenExpired {
+		failures++
+		if len(w.ownJobs()) > 0 {
+			sleep(w.accepting, mathrand.N(reconnectWithin))
+		} else if w.accepting.Err() == nil && err != errTokenExpired && limit == w.places() {
 			w.client.recoverFrom(w.accepting, s, err, failures)
 		}
 	}
 	return nil
 }
 
-func (w *worker) join(ctx context.Context, forever bool) (s *stream, id string, err error) {
+func (w *worker) setStream(id string, limit int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.streamID, w.streamLimit = id, limit
+}
+
+// adjustLimit ends a stream whose limit is no longer the number of places. The next stream takes over the jobs.
+func (w *worker) adjustLimit() {
+	w.mu.Lock()
+	id, isRight := w.streamID, w.streamLimit == w.Concurrency-w.stuck
+	w.mu.Unlock()
+	if id != "" && !isRight {
+		w.report("leave", map[string]any{"worker": id})
+	}
+}
+
+func (w *worker) join(ctx context.Context, limit int, forever bool) (s *stream, id string, err error) {
 	parameters := url.Values{
 		"group": {w.group}, "topic": {w.filter}, "since": {w.Start.since}, "format": {"json"},
-		"limit":    {strconv.Itoa(w.Concurrency)},
+		"limit":    {strconv.Itoa(limit)},
 		"ackWait":  {strconv.Itoa(int(w.AckWait.Seconds()))},
 		"attempts": {strconv.Itoa(max(w.Attempts, 0))},
 	}
+	holding := []string{}
+	for _, job := range w.ownJobs() {
+		holding = append(holding, fmt.Sprintf("%s:%d:%s", job.Position, job.Attempt, job.Topic))
+	}
 	req := request{path: "/v1/events?" + encodeQuery(parameters), accept: eventStream, silence: streamTimeout, forever: forever}
+	req.body = map[string]any{"holding": holding}
 	req.suffix = func() string {
 		id = rand.Text()
 		return "&worker=" + id
@@ -194,7 +263,7 @@ func (w *worker) receive(ctx context.Context, s *stream, id string) error {
 		select {
 		case <-w.accepting.Done():
 			// The node then ends the stream.
-			if err := w.post(ctx, "leave", map[string]any{"worker": id}, 0); err != nil && ctx.Err() == nil {
+			if err := w.post(ctx, "leave", map[string]any{"worker": id}, 0, &struct{}{}); err != nil && ctx.Err() == nil {
 				w.warn("tidings: cannot leave the group", "error", err)
 				cancel()
 			}
@@ -219,6 +288,12 @@ func (w *worker) receive(ctx context.Context, s *stream, id string) error {
 				return malformed(e, err)
 			}
 			w.warn("tidings: jobs may be missing", "error", gap)
+		} else if e.name == "tidings.lost" {
+			var notice struct{ Jobs []jobName }
+			if err := json.Unmarshal(e.data, &notice); err != nil {
+				return malformed(e, err)
+			}
+			w.lose(notice.Jobs)
 		} else if message, attempt, err := e.message(); err != nil {
 			return err
 		} else if attempt > 0 {
@@ -234,47 +309,67 @@ func (w *worker) hold(job Job) {
 		held.Attempt, held.lost = job.Attempt, false // It must not run twice at the same time.
 		return
 	}
-	ctx, cancel := context.WithCancel(w.life)
-	held := &heldJob{Job: job, stopExtending: cancel}
+	held := &heldJob{Job: job}
 	w.held[job.Position], w.waiting = held, append(w.waiting, held)
-	w.spawn(func() {
-		turns := time.NewTicker(w.AckWait / 3)
-		defer turns.Stop()
-		for {
-			select {
-			case <-turns.C:
-				w.extend(ctx, held)
-			case <-ctx.Done():
-				return
-			}
-		}
-	})
 	w.startJobs()
 }
 
 // startJobs needs w.mu.
 func (w *worker) startJobs() {
-	for len(w.waiting) > 0 && w.running < w.Concurrency && w.accepting.Err() == nil {
+	for len(w.waiting) > 0 && w.running+w.stuck < w.Concurrency && w.accepting.Err() == nil {
 		held := w.waiting[0]
 		w.waiting = w.waiting[1:]
 		if held.lost {
-			w.forget(held)
+			delete(w.held, held.Position)
 			continue
 		}
 		w.running++
 		message := *held.Message // The handler may change its copy.
 		job := Job{&message, held.Attempt}
-		w.spawn(func() { w.finish(held, w.handle(job)) })
+		w.spawn(func() { w.finish(held, w.handleInTime(job)) })
 	}
 }
 
-// forget needs w.mu.
-func (w *worker) forget(held *heldJob) {
-	held.stopExtending()
-	delete(w.held, held.Position)
+// handleInTime returns after the time limit at the latest. A handler that is still running then keeps its place.
+func (w *worker) handleInTime(job Job) error {
+	if w.TimeLimit == 0 {
+		return w.handle(w.life, job)
+	}
+	tooLate := fmt.Errorf("the job has exceeded its time limit of %v: %w", w.TimeLimit, context.DeadlineExceeded)
+	ctx, cancel := context.WithTimeoutCause(w.life, w.TimeLimit, tooLate)
+	defer cancel()
+	ended := make(chan error, 1)
+	go func() { ended <- w.handle(ctx, job) }()
+	select {
+	case err := <-ended:
+		if context.Cause(ctx) != tooLate {
+			return err
+		}
+	case <-time.After(w.TimeLimit + cancelWithin):
+		w.warn("tidings: a handler still runs after its time limit, and keeps its place", "position", job.Position)
+		// The group must know that the place is gone before it hears that the job has failed.
+		w.countStuck(1)
+		go func() {
+			<-ended
+			w.countStuck(-1)
+		}()
+	}
+	return tooLate
 }
 
-func (w *worker) handle(job Job) (err error) {
+func (w *worker) countStuck(change int) {
+	w.mu.Lock()
+	w.stuck += change
+	w.startJobs()
+	w.mu.Unlock()
+	select {
+	case w.placesChanged <- struct{}{}:
+	default:
+	}
+	w.adjustLimit()
+}
+
+func (w *worker) handle(ctx context.Context, job Job) (err error) {
 	if job.Type == "tidings.closed" || job.Type == "tidings.cleared" {
 		return nil
 	}
@@ -283,20 +378,20 @@ func (w *worker) handle(job Job) (err error) {
 			err = fmt.Errorf("panic: %v\n%s", reason, debug.Stack())
 		}
 	}()
-	return w.handler(w.life, job)
+	return w.handler(ctx, job)
 }
 
 // finish frees the job's slot first, because its retry can arrive before the node's answer.
 func (w *worker) finish(held *heldJob, failure error) {
 	w.mu.Lock()
 	job := held.Job
-	w.forget(held)
+	delete(w.held, job.Position)
 	w.running--
 	w.startJobs()
 	w.mu.Unlock()
 
 	if failure == nil {
-		w.report(job, "ack", map[string]any{"positions": []string{job.Position}})
+		w.acknowledge(job)
 		return
 	}
 	w.warn("tidings: job has failed", "topic", job.Topic, "position", job.Position, "attempt", job.Attempt, "error", failure)
@@ -304,10 +399,10 @@ func (w *worker) finish(held *heldJob, failure error) {
 	body["reason"] = fmt.Sprintf("%.1000s", failure.Error())
 	if errors.As(failure, &deadLetter{}) {
 		body["topic"] = job.Topic
-		w.report(job, "fail", body)
+		w.report("fail", body)
 	} else {
 		body["delay"] = w.retryDelay(job.Attempt)
-		w.report(job, "retry", body)
+		w.report("retry", body)
 	}
 }
 
@@ -317,66 +412,115 @@ func (w *worker) retryDelay(attempt int) float64 {
 	return min(math.Ceil(delay*(1000+250*mathrand.Float64()))/1000, longestJobWait.Seconds())
 }
 
+// releaseWaiting is for when the stream has ended. Before that, the jobs would come back on it.
 func (w *worker) releaseWaiting() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, held := range w.waiting {
-		w.forget(held)
+		delete(w.held, held.Position)
 		if job := held.Job; !held.lost {
-			w.spawn(func() { w.report(job, "release", job.reference()) })
+			w.spawn(func() { w.report("release", job.reference()) })
 		}
 	}
 	w.waiting = nil
 }
 
-// extendAll returns when the node has answered, or after a third of AckWait.
-func (w *worker) extendAll() {
-	ctx, cancel := context.WithTimeout(w.life, w.AckWait/3)
-	defer cancel()
-	var extensions sync.WaitGroup
+func (w *worker) ownJobs() (jobs []Job) {
 	w.mu.Lock()
+	defer w.mu.Unlock()
 	for _, held := range w.held {
-		extensions.Add(1)
-		go func() {
-			defer extensions.Done()
-			w.extend(ctx, held)
-		}()
+		if !held.lost && len(jobs) < mostConcurrency {
+			jobs = append(jobs, held.Job)
+		}
 	}
-	w.mu.Unlock()
-	extensions.Wait()
+	return jobs
 }
 
-func (w *worker) extend(ctx context.Context, held *heldJob) {
+func (w *worker) lose(jobs []jobName) {
 	w.mu.Lock()
-	job, lost := held.Job, held.lost
-	w.mu.Unlock()
-	if lost {
+	defer w.mu.Unlock()
+	for _, job := range jobs {
+		if held := w.held[job.Position]; held != nil && held.Attempt == job.Attempt {
+			held.lost = true
+		}
+	}
+}
+
+// keepJobs extends the jobs until Work returns. No extension waits for an earlier one, whose node may hang.
+func (w *worker) keepJobs() {
+	turns := time.NewTicker(w.AckWait / 3)
+	defer turns.Stop()
+	for {
+		select {
+		case <-turns.C:
+			go w.extendAll()
+		case <-w.life.Done():
+			return
+		}
+	}
+}
+
+func (w *worker) extendAll() {
+	var jobs []jobName
+	for _, job := range w.ownJobs() {
+		jobs = append(jobs, jobName{job.Position, job.Attempt})
+	}
+	if jobs == nil {
 		return
 	}
-	// There must be time to try another node, and no backoff may delay the next turn for long.
-	ctx, cancel := context.WithTimeout(ctx, w.AckWait/2)
+	// There must be time to try another node.
+	ctx, cancel := context.WithTimeout(w.life, w.AckWait)
 	defer cancel()
-	body := job.reference()
-	body["ackWait"] = w.AckWait.Seconds()
-	err := w.post(ctx, "extend", body, min(w.AckWait/3, requestTimeout))
-	if isOver(err) {
-		w.mu.Lock()
-		held.lost = held.lost || held.Attempt == job.Attempt
-		w.mu.Unlock()
-	} else if err != nil && ctx.Err() != context.Canceled {
-		w.warn("tidings: cannot extend a job, so it may run twice", "position", job.Position, "error", err)
+	var answer struct{ Lost []jobName }
+	body := map[string]any{"jobs": jobs, "ackWait": w.AckWait.Seconds()}
+	if err := w.post(ctx, "extend", body, min(w.AckWait/3, requestTimeout), &answer); err == nil {
+		w.lose(answer.Lost)
+	} else if !isOver(err) && w.life.Err() == nil {
+		w.warn("tidings: cannot extend the jobs, so they may run twice", "error", err)
 	}
 }
 
-func (w *worker) report(job Job, outcome string, body map[string]any) {
-	if err := w.post(w.life, outcome, body, 0); err != nil && !isOver(err) {
-		w.warn("tidings: cannot report on a job, so it will be delivered again", "position", job.Position, "error", err)
+// acknowledge sends a request at once, unless one is on its way. Jobs that finish before its answer share the next one.
+func (w *worker) acknowledge(job Job) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.finished = append(w.finished, job.Position)
+	if w.isAcknowledging {
+		return
+	}
+	w.isAcknowledging = true
+	w.spawn(func() {
+		for positions := w.takeFinished(); len(positions) > 0; positions = w.takeFinished() {
+			body, answered := map[string]any{"positions": positions}, make(chan struct{})
+			w.spawn(func() {
+				defer close(answered)
+				w.report("ack", body)
+			})
+			select {
+			case <-answered:
+			case <-time.After(ackPatience):
+			}
+		}
+	})
+}
+
+func (w *worker) takeFinished() (positions []string) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	count := min(len(w.finished), mostPositions)
+	positions, w.finished, w.isAcknowledging = w.finished[:count:count], w.finished[count:], count > 0
+	return positions
+}
+
+func (w *worker) report(operation string, body map[string]any) {
+	if err := w.post(w.life, operation, body, 0, &struct{}{}); err != nil && !isOver(err) {
+		w.warn("tidings: a request has failed, so jobs may run again", "request", operation, "error", err)
 	}
 }
 
-func (w *worker) post(ctx context.Context, operation string, body map[string]any, silence time.Duration) error {
+func (w *worker) post(ctx context.Context, operation string, body map[string]any, silence time.Duration, answer any) error {
 	path := "/v1/groups/" + url.PathEscape(w.group) + "/" + operation + "?" + encodeQuery(url.Values{"topic": {w.filter}})
-	return w.client.call(ctx, request{path: path, body: body, silence: silence}, &struct{}{})
+	return w.client.call(ctx, request{path: path, body: body, silence: silence}, answer)
 }
 
 func (w *worker) spawn(task func()) {

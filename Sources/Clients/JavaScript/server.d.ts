@@ -70,7 +70,7 @@ export interface ServerClient extends Client {
   work<Data = unknown>(
     group: string,
     filter: string,
-    handler: (job: Job<Data>) => unknown,
+    handler: (job: Job<Data>, context: { signal: AbortSignal }) => unknown,
     options?: WorkOptions,
   ): Promise<void>;
   /**
@@ -115,6 +115,11 @@ export interface WorkOptions extends Abortable {
   since?: string;
   /** Milliseconds before the second attempt; 1,000 by default. The delay doubles with each attempt, up to five minutes. */
   retryDelay?: number;
+  /**
+   * Milliseconds after which an attempt has failed, and the handler's `signal` is aborted; no limit by default. A handler that goes on uses
+   * one of the `concurrency` places until it ends.
+   */
+  timeLimit?: number;
   /** Jobs have expired before a worker got them. Without this option, `onError` is told. */
   onGap?: (gap: Gap) => void;
 }

@@ -675,7 +675,7 @@ class StandIn {
   }
 
   /** `name` tells the requests with one path apart. Without a `body`, the thread stops repeating the request. */
-  request(path, name, body, interval) {
+  request(path, name, body, interval, duration = LONGEST_BLOCK) {
     const url = new URL(path, this.client.base).href;
     if (!body) return { url, name };
     if (Date.now() - this.#loadedAt > STAND_IN_TOKEN_AGE) this.loadToken().catch((error) => this.client.warn(error));
@@ -683,7 +683,7 @@ class StandIn {
       "Content-Type": "application/json",
       ...(this.#token && { Authorization: `Bearer ${String(this.#token).trim()}` }),
     };
-    return { url, name, request: { method: "POST", headers, body: JSON.stringify(body) }, interval };
+    return { url, name, request: { method: "POST", headers, body: JSON.stringify(body) }, interval, duration };
   }
 }
 
@@ -692,11 +692,11 @@ class StandIn {
 const RENEWING_PROGRAM = `
   import { parentPort } from "node:worker_threads";
   const timers = new Map();
-  parentPort.on("message", ({ url, name, request, interval }) => {
+  parentPort.on("message", ({ url, name, request, interval, duration }) => {
     const key = url + " " + name;
     clearInterval(timers.get(key));
     timers.delete(key);
-    const end = Date.now() + ${LONGEST_BLOCK};
+    const end = Date.now() + duration;
     const renew = () => fetch(url, { ...request, signal: AbortSignal.timeout(${WAIT}) }).then((response) => response.text()).catch(() => {});
     if (request) timers.set(key, setInterval(() => Date.now() < end && renew(), interval));
   });

@@ -17,6 +17,12 @@ const SILENCE = 45_000; // after which a stream counts as dead. A heartbeat come
 const HEALTHY_STREAM = 10_000; // after which the end of a stream no longer adds to the backoff
 const LEAVE_WITHIN = 5_000; // after which a worker that stops just closes its stream
 const LEAVE_AGAIN = 250; // The request can arrive before the worker has joined.
+const RECONNECT_WITHIN = 250; // while the worker has jobs. The group may keep them for only 2 s
+const ACK_PATIENCE = 250; // for which acknowledgements wait for the answer to earlier ones, whose node may hang
+const CANCEL_WITHIN = 1_000; // after which a handler whose signal is aborted counts as stuck
+const LONGEST_TIMER = 2 ** 31 - 1; // `setTimeout` fires immediately for more
+const MOST_JOBS = 256; // that a node gives to one worker
+const MOST_POSITIONS = 1_024; // in one acknowledgement
 const LONGEST_REASON = 500; // characters
 const NOT_JOBS = ["tidings.closed", "tidings.cleared"];
 
@@ -26,33 +32,54 @@ export class DeadLetter extends Error {
 }
 
 export class GroupWorker {
-  #held = new Map(); // `{job, timer, lost}` by position, for the jobs that wait or run here
+  #held = new Map(); // `{job, lost}` by position, for the jobs that wait or run here
   #waiting = [];
   #running = 0;
+  #stuck = 0; // handlers that still run after their time limit
+  #onPlace = null; // is called when one of them has ended
+  #finished = []; // the positions that wait to be acknowledged
+  #isAcknowledging = false;
+  #name = randomID();
   #tasks = new Set(); // the handlers, and the requests with their outcomes
   #streamID = null; // from the request of a stream to its end
+  #streamLimit = 0;
   #stopping = new AbortController();
   #closing = new AbortController();
 
-  /** `standIn(path, key, body, interval)` repeats a request while the event loop is blocked. Without a body, it ends that. */
+  /**
+   * `standIn(path, key, body, interval, duration)` repeats a request while the event loop is blocked, for at most `duration`. Without a
+   * body, it ends that.
+   */
   constructor(client, group, filter, handler, options, standIn) {
     if (typeof handler !== "function") throw new TypeError("The handler must be a function. It receives each job.");
-    Object.assign(this, { client, group, filter, handler, standIn, onGap: options.onGap });
+    Object.assign(this, {
+      client,
+      group,
+      filter,
+      handler,
+      standIn,
+      onGap: options.onGap,
+      timeLimit: options.timeLimit,
+    });
     for (const [name, value] of Object.entries(DEFAULTS)) this[name] = options[name] ?? value;
     for (const [name, [lowest, highest]] of Object.entries(RANGES))
       if (!(this[name] >= lowest && this[name] <= highest))
         throw new RangeError(`'${name}' must be from ${lowest} to ${highest}.`);
+    if (this.timeLimit !== undefined && !(this.timeLimit > 0 && this.timeLimit <= LONGEST_TIMER))
+      throw new RangeError(`'timeLimit' must be from 1 to ${LONGEST_TIMER} milliseconds.`);
   }
 
   async run() {
     let failure;
+    const extensions = setInterval(() => this.#extendAll(), this.ackWait / 3);
     const receiving = this.#receive().catch((error) => (failure = { error }));
     await pause(Infinity, this.#stopping.signal, receiving);
     this.stop();
     await this.#leave(receiving);
-    // Before the stream has ended, these jobs would come back on it.
-    for (const held of this.#waiting.splice(0)) this.#track(this.#tell("release", this.#drop(held)));
+    this.#releaseWaiting();
     while (this.#tasks.size > 0) await Promise.all(this.#tasks);
+    clearInterval(extensions);
+    this.#postpone();
     if (failure) throw failure.error;
   }
 
@@ -62,18 +89,30 @@ export class GroupWorker {
 
   #track(task) {
     this.#tasks.add(task);
-    task.then(() => this.#tasks.delete(task));
+    return task.then(() => this.#tasks.delete(task));
   }
 
   // -- The stream
 
+  get #places() {
+    return this.concurrency - this.#stuck;
+  }
+
   async #receive() {
     const { signal } = this.#stopping;
     for (let failures = 0; !signal.aborted; failures += 1) {
+      if (this.#places === 0) {
+        await pause(Infinity, signal, new Promise((resolve) => (this.#onPlace = resolve)));
+        continue;
+      }
       const began = Date.now();
+      let hasJoined = false;
       let advisedDelay;
       try {
-        await this.#read(await this.#join());
+        const body = await this.#join();
+        hasJoined = true;
+        this.#adjustLimit();
+        await this.#read(body);
       } catch (cause) {
         const error = this.client.http.explain(cause);
         if (error instanceof RefusedError) throw error;
@@ -81,20 +120,25 @@ export class GroupWorker {
         advisedDelay = error.delay;
       }
       this.#streamID = null;
-      // The group keeps the jobs of a broken stream only for a moment.
-      await pause(this.ackWait / 3, signal, Promise.all([...this.#held.values()].map((held) => this.#extend(held))));
+      this.#releaseWaiting();
+      // This keeps the jobs if joining takes long.
+      if (hasJoined) this.#extendAll();
       if (Date.now() - began > HEALTHY_STREAM) failures = 0;
       const { first, longest } = RECONNECT_DELAYS;
-      await pause(advisedDelay ?? Math.random() * Math.min(longest, first * 2 ** failures), signal);
+      const isUrgent = this.#held.size > 0 || (hasJoined && this.#streamLimit !== this.#places);
+      const backoff = isUrgent ? RECONNECT_WITHIN : Math.min(longest, first * 2 ** failures);
+      await pause(advisedDelay ?? Math.random() * backoff, signal);
     }
   }
 
   async #join() {
     const { http } = this.client;
-    this.#streamID = Array.from({ length: 3 }, () => Math.random().toString(36).slice(2)).join("");
+    this.#streamID = randomID();
+    this.#streamLimit = this.#places;
     const json = {
       ...{ group: this.group, topic: this.filter, worker: this.#streamID, since: this.since, format: "json" },
-      ...{ limit: this.concurrency, ackWait: Math.ceil(this.ackWait / 1000), attempts: this.attempts },
+      ...{ limit: this.#streamLimit, ackWait: Math.ceil(this.ackWait / 1000), attempts: this.attempts },
+      holding: this.#ownJobs().map(({ position, attempt, topic }) => `${position}:${attempt}:${topic}`),
     };
     const request = { method: "POST", path: "v1/events", json, accept: "text/event-stream" };
     return http.retry(
@@ -119,6 +163,7 @@ export class GroupWorker {
         const events = (rest + decoder.decode(value, { stream: true })).split("\n\n");
         rest = events.pop();
         for (const text of events) this.#handle(text);
+        if (events.length > 0) this.#postpone();
       }
     } finally {
       clearTimeout(watchdog);
@@ -133,15 +178,14 @@ export class GroupWorker {
     if (!data) return;
     const event = JSON.parse(data.slice("data:".length));
     if (lines.includes("event: tidings.gap")) return this.#reportGap(event);
+    if (lines.includes("event: tidings.lost")) return this.#lose(event.jobs);
     if (event.attempt === undefined) return;
     const job = this.client.decode(event);
-    if (NOT_JOBS.includes(job.type)) return this.#track(this.#tell("ack", job));
+    if (NOT_JOBS.includes(job.type)) return this.#acknowledge(job);
     // The group can give this worker a job that it has already.
-    const held = this.#held.get(job.position) ?? {};
-    held.job = job;
-    this.#postpone(job);
-    if (held.timer) return;
-    held.timer = setInterval(() => this.#extend(held), this.ackWait / 3);
+    const earlier = this.#held.get(job.position);
+    if (earlier) return void Object.assign(earlier, { job });
+    const held = { job };
     this.#held.set(job.position, held);
     this.#waiting.push(held);
     this.#startHandlers();
@@ -150,6 +194,11 @@ export class GroupWorker {
   #reportGap(gap) {
     if (this.onGap) return queueMicrotask(() => this.onGap(gap));
     this.#warn(`The group '${this.group}' has missed jobs (${gap.reason}).`);
+  }
+
+  /** Ends a stream whose limit is no longer the number of places. The next stream takes over the jobs. */
+  async #adjustLimit() {
+    if (this.#streamID && this.#streamLimit !== this.#places) await this.#send("leave", { worker: this.#streamID });
   }
 
   /** Asks the node to end the stream. If the worker closed it, the jobs that are on their way would lose an attempt. */
@@ -173,7 +222,7 @@ export class GroupWorker {
   // -- The jobs
 
   #startHandlers() {
-    while (this.#waiting.length > 0 && this.#running < this.concurrency && !this.#stopping.signal.aborted) {
+    while (this.#waiting.length > 0 && this.#running < this.#places && !this.#stopping.signal.aborted) {
       const held = this.#waiting.shift();
       if (held.lost === held.job) this.#drop(held);
       else this.#track(this.#do(held));
@@ -183,16 +232,18 @@ export class GroupWorker {
   async #do(held) {
     this.#running += 1;
     // A handler that blocks must start only when all jobs that have arrived with its own are being extended.
-    const failure = await Promise.resolve(held.job)
-      .then(this.handler)
+    const control = new AbortController();
+    const ended = Promise.resolve(held.job)
+      .then((job) => this.handler.call(undefined, job, { signal: control.signal }))
       .then(
         () => null,
         (error) => ({ error }),
       );
+    const failure = await (this.timeLimit ? this.#limit(ended, control) : ended);
     const job = this.#drop(held);
     this.#running -= 1;
     this.#startHandlers();
-    if (!failure) return this.#tell("ack", job);
+    if (!failure) return this.#acknowledge(job);
     const { error } = failure;
     // A node refuses JSON with half of a surrogate pair.
     const reason = String(error instanceof DeadLetter ? error.message : error)
@@ -208,46 +259,110 @@ export class GroupWorker {
     return this.#tell("retry", job, { delay: Math.min(delay * (1 + Math.random() / 4), LONGEST_WAIT) / 1000, reason });
   }
 
-  #drop({ job, timer }) {
-    clearInterval(timer);
-    this.standIn(this.#path("extend"), job.position);
+  /** Resolves like `ended`, or with a failure after the time limit. */
+  async #limit(ended, control) {
+    let hasEnded = false;
+    const end = ended.then(() => (hasEnded = true));
+    await pause(this.timeLimit, undefined, end);
+    if (hasEnded) return ended;
+    const error = new DOMException(`The job has exceeded its time limit of ${this.timeLimit} ms.`, "TimeoutError");
+    control.abort(error);
+    await pause(CANCEL_WITHIN, undefined, end);
+    if (!hasEnded) {
+      this.#warn(`A handler of the group '${this.group}' still runs after its time limit, and keeps its place.`);
+      end.then(() => this.#countStuck(-1));
+      // The group must know that the place is gone before it hears that the job has failed.
+      await this.#countStuck(1);
+    }
+    return { error };
+  }
+
+  #countStuck(change) {
+    this.#stuck += change;
+    this.#onPlace?.();
+    this.#startHandlers();
+    return this.#adjustLimit();
+  }
+
+  #drop({ job }) {
     this.#held.delete(job.position);
     return job;
   }
 
+  /** Call it when the stream has ended. Before that, the jobs would come back on it. */
+  #releaseWaiting() {
+    for (const held of this.#waiting.splice(0)) this.#track(this.#tell("release", this.#drop(held)));
+  }
+
+  #ownJobs() {
+    return [...this.#held.values()].flatMap(({ job, lost }) => (lost === job ? [] : [job])).slice(0, MOST_JOBS);
+  }
+
+  #lose(jobs) {
+    for (const { position, attempt } of jobs) {
+      const held = this.#held.get(position);
+      if (held?.job.attempt === attempt) held.lost = held.job;
+    }
+  }
+
+  // -- The requests
+
+  /** The body of an extension, unless there are no jobs. */
+  #extension() {
+    const jobs = this.#ownJobs().map(({ position, attempt }) => ({ position, attempt }));
+    return jobs.length > 0 ? { jobs, ackWait: Math.ceil(this.ackWait / 1000) } : undefined;
+  }
+
   /** No extension waits for an earlier one, whose node may hang. */
-  async #extend(held) {
-    const { job } = held;
-    if (held.lost === job) return;
-    this.#postpone(job);
-    if (!(await this.#tell("extend", job, { ackWait: Math.ceil(this.ackWait / 1000) }, this.ackWait))) held.lost = job;
+  async #extendAll() {
+    this.#postpone();
+    const body = this.#extension();
+    if (body)
+      await this.#send("extend", body, this.ackWait, async (response) => this.#lose((await response.json()).lost));
   }
 
-  #postpone({ position, attempt }) {
-    const body = { position, attempt, ackWait: Math.ceil(this.ackWait / 1000) };
-    this.standIn(this.#path("extend"), position, body, this.ackWait / 2);
+  #postpone() {
+    this.standIn(this.#path("extend"), this.#name, this.#extension(), this.ackWait / 2, this.timeLimit);
   }
 
-  /** Resolves with false if the job is no longer this worker's. After any other failure, the job comes back by itself. */
-  async #tell(action, { position, attempt }, members = {}, retryFor = undefined) {
-    const names = action === "ack" ? { positions: [position] } : { position, attempt };
+  #acknowledge({ position }) {
+    this.#finished.push(position);
+    if (!this.#isAcknowledging) this.#track(this.#sendAcknowledgements());
+  }
+
+  /** The first request leaves in this turn of the event loop. Jobs that finish before its answer share the next one. */
+  async #sendAcknowledgements() {
+    this.#isAcknowledging = true;
+    await null;
+    while (this.#finished.length > 0) {
+      const request = this.#track(this.#send("ack", { positions: this.#finished.splice(0, MOST_POSITIONS) }));
+      await pause(ACK_PATIENCE, undefined, request);
+    }
+    this.#isAcknowledging = false;
+  }
+
+  #tell(action, { position, attempt }, members = {}) {
+    return this.#send(action, { position, attempt, ...members });
+  }
+
+  /** After a failure, the jobs come back by themselves. */
+  async #send(action, json, retryFor, read) {
     try {
-      await this.#post(action, { ...names, ...members }, undefined, retryFor);
+      await this.#post(action, json, undefined, retryFor, read);
     } catch (error) {
-      if (error instanceof RefusedError && [404, 409].includes(error.problem.status)) return false;
+      if (error instanceof RefusedError && [404, 409].includes(error.problem.status)) return;
       this.#warn(
-        `The request '${action}' for the job ${position} has failed, so the job may run again: ${error.message}`,
+        `The request '${action}' in '${this.group}' has failed, so jobs may run again: ${error.message}`,
         error,
       );
     }
-    return true;
   }
 
-  #post(action, json, signal, retryFor) {
+  #post(action, json, signal, retryFor, read = () => {}) {
     const { http } = this.client;
     const request = { method: "POST", path: this.#path(action), json };
     return http.retry(
-      (attempt) => http.send({ ...request, signal: attempt }, { mayBeMissing: true }),
+      async (attempt) => read(await http.send({ ...request, signal: attempt }, { mayBeMissing: true })),
       signal,
       retryFor,
     );
@@ -262,17 +377,21 @@ export class GroupWorker {
   }
 }
 
+function randomID() {
+  return Array.from({ length: 3 }, () => Math.random().toString(36).slice(2)).join("");
+}
+
 /** Waits until the time has passed, `signal` is aborted, or `other` has resolved. */
 function pause(delay, signal, other) {
   return new Promise((resolve) => {
     const end = () => {
       clearTimeout(timer);
-      signal.removeEventListener("abort", end);
+      signal?.removeEventListener("abort", end);
       resolve();
     };
     const timer = Number.isFinite(delay) ? setTimeout(end, delay) : undefined;
-    signal.addEventListener("abort", end);
+    signal?.addEventListener("abort", end);
     other?.then(end);
-    if (signal.aborted) end();
+    if (signal?.aborted) end();
   });
 }

@@ -296,6 +296,7 @@ class Client:
         attempts: int = ATTEMPTS,
         since: str = "earliest",
         retry_delay: float = RETRY_DELAY,
+        time_limit: float | None = None,
     ) -> None:
         """Calls `handler(job)` on other threads for this worker's share of the messages. See `AsyncClient.work`.
 
@@ -311,6 +312,7 @@ class Client:
                 attempts=attempts,
                 since=since,
                 retry_delay=retry_delay,
+                time_limit=time_limit,
             )
         )
 

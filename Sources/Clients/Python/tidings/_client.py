@@ -16,11 +16,12 @@ from collections.abc import (
 )
 from typing import Any, Unpack
 
-from ._background import bound_to, in_background
+from ._background import background_loop, bound_to, in_background
 from ._callbacks import OnOwnThread
 from ._drafts import Encoded, Published, PublishOptions, draft_of
 from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
+from ._handlers import Handlers
 from ._history import delete_topic, read_history, remove_message
 from ._joining import MAX_STATE_BYTES
 from ._messages import CLEARED, Message
@@ -224,6 +225,7 @@ class AsyncClient:
         attempts: int = ATTEMPTS,
         since: str = "earliest",
         retry_delay: float = RETRY_DELAY,
+        time_limit: float | None = None,
     ) -> None:
         """Calls `handler(job)` for this worker's share of the messages, until the task is cancelled or the client is closed.
 
@@ -234,12 +236,15 @@ class AsyncClient:
         If the handler raises, the job comes back after `retry_delay` seconds, which double with each attempt up to 300. After `attempts`
         (0 for no limit), or if the handler raises `DeadLetter`, the job moves to the dead-letter queue. A worker that stops waits for
         its running handlers.
+
+        After `time_limit` seconds, the attempt has failed, and a coroutine is cancelled. A plain function cannot be cancelled, and
+        uses one of the `concurrency` places until it returns.
         """
         self._transport.check_open()
-        options = Options(concurrency, ack_wait, attempts, since, retry_delay)
+        options = Options(concurrency, ack_wait, attempts, since, retry_delay, time_limit)
         loop = asyncio.get_running_loop()
         transport = self._connect_in_background(loop, self._retry_for)
-        worker = Worker(transport, group, filter, bound_to(loop, handler), options)
+        worker = Worker(transport, group, filter, Handlers(handler, background_loop()), options)
         self._workers.add(worker)
         try:
             await asyncio.shield(in_background(worker.run()))

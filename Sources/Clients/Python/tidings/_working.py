@@ -7,6 +7,7 @@ import dataclasses
 import json
 import logging
 import math
+import operator
 import random
 import secrets
 import time
@@ -16,8 +17,8 @@ from typing import Any
 
 import httpx
 
-from ._callbacks import call
 from ._errors import ConflictError, TidingsError, UnavailableError
+from ._handlers import Call, Handlers
 from ._messages import Message, decode_message, parse_json
 from ._transport import JSON_HEADERS, Credentials, Transport
 
@@ -29,7 +30,9 @@ LONGEST_WAIT = 43_200  # seconds; a node's limit for `ack_wait` and for a delay
 MOST_JOBS = 256  # that a node gives to one worker
 MOST_ATTEMPTS = 1_000
 MOST_POSITIONS = 1_024  # in one acknowledgement
-MOST_ACKS = 8  # requests in flight. The time that httpx needs for a request grows with the square of its connections
+ACK_PATIENCE = 0.25  # seconds for which acknowledgements wait for the answer to earlier ones, whose node may hang
+CANCEL_WITHIN = 1  # seconds after which a cancelled handler counts as stuck
+RECONNECT_WITHIN = 0.25  # seconds, while the worker has jobs. The group may keep them for only 2 s
 LONGEST_REASON = 500  # characters
 SILENCE = 35  # seconds that a stream may be silent beyond the client's timeout. A heartbeat comes every 25 s
 HEALTHY_STREAM = 10  # seconds after which the end of a stream no longer adds to the backoff
@@ -37,6 +40,8 @@ LEAVE_WITHIN = 5  # seconds after which a worker that stops just closes its stre
 LEAVE_AGAIN = 0.25  # seconds. The request can arrive before the worker has joined
 NOT_JOBS = ("tidings.closed", "tidings.cleared")
 STREAM_HEADERS = JSON_HEADERS | {"Accept": "application/x-ndjson"}
+
+_Reader = Callable[[httpx.Response], None]
 
 log = logging.getLogger("tidings")
 
@@ -60,6 +65,7 @@ class Options:
     attempts: int
     since: str
     retry_delay: float
+    time_limit: float | None
 
     def __post_init__(self) -> None:
         limits = {
@@ -71,6 +77,8 @@ class Options:
         for name, (lowest, highest) in limits.items():
             if not lowest <= getattr(self, name) <= highest:
                 raise ValueError(f"{name} must be from {lowest} to {highest}.")
+        if self.time_limit is not None and not self.time_limit > 0:
+            raise ValueError("time_limit must be more than 0 seconds, or None for no limit.")
 
     def delay_after(self, attempt: int) -> float:
         """The random part keeps jobs that fail together from returning together."""
@@ -83,50 +91,51 @@ class _Held:
     """A job that waits or runs here."""
 
     job: Job
-    extensions: asyncio.Task[None] = dataclasses.field(init=False)
     lost: Job | None = None
     """The delivery that the group no longer counts as this worker's."""
 
 
-class _StoppedError(Exception):
+class _NotJoiningError(Exception):
     pass
 
 
 class Worker:
-    def __init__(
-        self, transport: Transport, group: str, filter: str, handler: Callable[[Job], object], options: Options
-    ) -> None:
+    def __init__(self, transport: Transport, group: str, filter: str, handlers: Handlers, options: Options) -> None:
         self._transport = transport
         self._group = group
         self._filter = filter
-        self._handler = handler
+        self._handlers = handlers
         self._options = options
         self._ack_wait = math.ceil(options.ack_wait)
         self._held: dict[str, _Held] = {}  # by position
         self._waiting: collections.deque[_Held] = collections.deque()
         self._running = 0
+        self._stuck = 0  # handlers that still run after their time limit
         self._finished: list[str] = []  # the positions that wait to be acknowledged
-        self._ack_turns = asyncio.Semaphore(MOST_ACKS)
+        self._is_acknowledging = False
         self._tasks: set[asyncio.Task[object]] = set()  # the handlers, and the requests with their outcomes
         self._stream_id: str | None = None  # from the request of a stream to its end
+        self._stream_limit = 0
+        self._has_places = asyncio.Event()
+        self._has_places.set()
         self._stopping = asyncio.Event()
         self._stopped = asyncio.Event()
 
     async def run(self) -> None:
         receiving = self._transport.spawn(self._receive())
         stopping = self._transport.spawn(self._stopping.wait())
+        self._transport.spawn(self._keep_jobs())
         try:
             await asyncio.wait([receiving, stopping], return_when=asyncio.FIRST_COMPLETED)
             self._stopping.set()
             await self._leave(receiving)
-            # Before the stream has ended, these jobs would come back on it.
-            while self._waiting:
-                self._spawn(self._tell("release", self._drop(self._waiting.popleft())))
+            self._release_waiting()
             while self._tasks:
                 await asyncio.wait(self._tasks)
             if receiving.done() and not receiving.cancelled():
                 receiving.result()
         finally:
+            self._handlers.close()
             await self._transport.close()
             self._stopped.set()
 
@@ -135,29 +144,40 @@ class Worker:
         self._stopping.set()
         await self._stopped.wait()
 
-    def _spawn(self, work: Coroutine[Any, Any, object]) -> None:
+    def _spawn(self, work: Coroutine[Any, Any, object]) -> asyncio.Task[object]:
         task = self._transport.spawn(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     # -- The stream
 
+    @property
+    def _places(self) -> int:
+        return self._options.concurrency - self._stuck
+
     async def _receive(self) -> None:
         failures = 0
-        while True:
+        while not self._stopping.is_set():
+            await self._has_places.wait()
             try:
                 response = await self._transport.retry(self._join, (), forever=True)
-            except _StoppedError:
-                return
+            except _NotJoiningError:
+                continue
             began = time.monotonic()
+            self._spawn(self._adjust_limit())
             failure = await self._read(response)
-            # The group keeps the jobs of a broken stream only for a moment.
-            if extensions := [self._transport.spawn(self._extend(held)) for held in self._held.values()]:
-                await asyncio.wait(extensions, timeout=0 if self._stopping.is_set() else self._ack_wait / 3)
+            self._release_waiting()
+            # This keeps the jobs if joining takes long.
+            self._transport.spawn(self._extend_all())
             if self._stopping.is_set():
                 return
+            if self._stream_limit != self._places:
+                continue
             failures = 1 if time.monotonic() - began > HEALTHY_STREAM else failures + 1
-            if failure or failures > 1:
+            if self._held:
+                await asyncio.sleep(random.uniform(0, RECONNECT_WITHIN))
+            elif failure or failures > 1:
                 await self._transport.back_off(failure or UnavailableError("The node has ended the stream."), failures)
 
     async def _join(self, url: str, credentials: Credentials) -> httpx.Response:
@@ -166,17 +186,19 @@ class Worker:
                 raise ValueError("This is not a stream of events.")
             return response
 
-        if self._stopping.is_set():
-            raise _StoppedError
+        if self._stopping.is_set() or not self._places:
+            raise _NotJoiningError
         self._stream_id = secrets.token_hex(16)
+        self._stream_limit = self._places
         parameters = {
             "group": self._group,
             "topic": self._filter,
             "worker": self._stream_id,
             "since": self._options.since,
-            "limit": self._options.concurrency,
+            "limit": self._stream_limit,
             "ackWait": self._ack_wait,
             "attempts": self._options.attempts,
+            "holding": [f"{job.position}:{job.attempt}:{job.topic}" for job in self._own_jobs()],
         }
         body = json.dumps(parameters).encode()
         try:
@@ -197,11 +219,15 @@ class Worker:
 
     async def _read(self, response: httpx.Response) -> UnavailableError | None:
         """Returns why the stream has broken, or None if the node has ended it."""
-        rest = b""
+        pieces: list[bytes] = []  # of a line that has not ended
         try:
             # `aiter_lines` would also divide a line at characters such as U+2028.
             async for piece in response.aiter_bytes():
-                *lines, rest = (rest + piece).split(b"\n")
+                pieces.append(piece)
+                if b"\n" not in piece:
+                    continue
+                *lines, rest = b"".join(pieces).split(b"\n")
+                pieces = [rest]
                 for line in filter(None, lines):
                     self._handle(parse_json(line))
         except (httpx.HTTPError, OSError, ValueError, LookupError) as cause:
@@ -214,20 +240,24 @@ class Worker:
     def _handle(self, event: dict[str, Any]) -> None:
         if gap := event.get("gap"):
             log.warning("The group '%s' has missed jobs (%s).", self._group, gap["reason"])
+        if lost := event.get("lost"):
+            self._lose(lost["jobs"])
         if "attempt" not in event:
             return
-        message = decode_message(event, "")
-        fields = {field.name: getattr(message, field.name) for field in dataclasses.fields(message)}
-        job = Job(**fields, attempt=event["attempt"])
+        job = Job(*_message_fields(decode_message(event, "")), attempt=event["attempt"])
         if job.type in NOT_JOBS:
-            self._spawn(self._acknowledge(job))
+            self._acknowledge(job)
         elif held := self._held.get(job.position):
             held.job = job  # The group has given this worker a job that it has already.
         else:
             held = self._held[job.position] = _Held(job)
-            held.extensions = self._transport.spawn(self._keep(held))
             self._waiting.append(held)
             self._start_handlers()
+
+    async def _adjust_limit(self) -> None:
+        """Ends a stream whose limit is no longer the number of places. The next stream takes over the jobs."""
+        if self._stream_id and self._stream_limit != self._places:
+            await self._send("leave", {"worker": self._stream_id})
 
     async def _leave(self, receiving: asyncio.Task[None]) -> None:
         """Asks the node to end the stream. If the worker closed it, the jobs that are on their way would lose an attempt."""
@@ -243,7 +273,7 @@ class Worker:
     # -- The jobs
 
     def _start_handlers(self) -> None:
-        while self._waiting and self._running < self._options.concurrency and not self._stopping.is_set():
+        while self._waiting and self._running < self._places and not self._stopping.is_set():
             held = self._waiting.popleft()
             if held.lost is held.job:
                 self._drop(held)
@@ -252,18 +282,19 @@ class Worker:
                 self._spawn(self._do(held))
 
     async def _do(self, held: _Held) -> None:
-        failure = None
-        try:
-            await call(self._handler, held.job)
-        except BaseException as error:  # Even a `SystemExit` must not end the library's loop.
-            if (task := asyncio.current_task()) and task.cancelling():
-                raise
-            failure = error
+        call = self._handlers.start(held.job)
+        if (limit := self._options.time_limit) is not None:
+            await asyncio.wait([call.ended], timeout=limit)
+        if limit is None or call.ended.done():
+            failure = await call.ended
+        else:
+            failure = TimeoutError(f"The job has exceeded its time limit of {limit:g} s.")
+            await self._cancel(call)
         job = self._drop(held)
         self._running -= 1
         self._start_handlers()
         if failure is None:
-            await self._acknowledge(job)
+            self._acknowledge(job)
         elif isinstance(failure, DeadLetter):
             await self._tell("fail", job, topic=job.topic, reason=_reason(str(failure)))
         else:
@@ -273,50 +304,94 @@ class Worker:
             reason = _reason(f"{type(failure).__name__}: {failure}")
             await self._tell("retry", job, delay=self._options.delay_after(job.attempt), reason=reason)
 
+    async def _cancel(self, call: Call) -> None:
+        """A handler that does not end keeps its place. The group must know that before it hears that the job has failed."""
+        self._handlers.cancel(call)
+        await asyncio.wait([call.ended], timeout=CANCEL_WITHIN)
+        if call.ended.done():
+            return
+        log.warning("A handler of the group '%s' still runs after its time limit, and keeps its place.", self._group)
+        self._transport.spawn(self._wait_for_stuck(call))
+        await self._count_stuck(1)
+
+    async def _wait_for_stuck(self, call: Call) -> None:
+        await call.ended
+        await self._count_stuck(-1)
+
+    async def _count_stuck(self, change: int) -> None:
+        self._stuck += change
+        if self._places:
+            self._has_places.set()
+        else:
+            self._has_places.clear()
+        self._start_handlers()
+        await self._adjust_limit()
+
     def _drop(self, held: _Held) -> Job:
-        held.extensions.cancel()
         return self._held.pop(held.job.position).job
 
-    async def _keep(self, held: _Held) -> None:
-        """No extension waits for an earlier one, whose node may hang."""
-        async with asyncio.TaskGroup() as requests:
-            while True:
-                await asyncio.sleep(self._ack_wait / 3)
-                requests.create_task(self._extend(held))
+    def _release_waiting(self) -> None:
+        """Call it when the stream has ended. Before that, the jobs would come back on it."""
+        while self._waiting:
+            self._spawn(self._tell("release", self._drop(self._waiting.popleft())))
 
-    async def _extend(self, held: _Held) -> None:
-        if (job := held.job) is held.lost:
+    def _own_jobs(self) -> list[Job]:
+        return [held.job for held in self._held.values() if held.lost is not held.job][:MOST_JOBS]
+
+    def _lose(self, jobs: list[dict[str, Any]]) -> None:
+        for job in jobs:
+            if (held := self._held.get(job["position"])) and held.job.attempt == job["attempt"]:
+                held.lost = held.job
+
+    # -- The requests
+
+    async def _keep_jobs(self) -> None:
+        """No extension waits for an earlier one, whose node may hang."""
+        while True:
+            await asyncio.sleep(self._ack_wait / 3)
+            self._transport.spawn(self._extend_all())
+
+    async def _extend_all(self) -> None:
+        if not (jobs := [{"position": job.position, "attempt": job.attempt} for job in self._own_jobs()]):
             return
         with contextlib.suppress(TimeoutError):  # The transport has reported each failure, and newer requests follow.
             async with asyncio.timeout(self._ack_wait):
-                if not await self._tell("extend", job, ackWait=self._ack_wait):
-                    held.lost = job
+                body: dict[str, object] = {"jobs": jobs, "ackWait": self._ack_wait}
+                await self._send("extend", body, lambda response: self._lose(response.json()["lost"]))
 
-    async def _acknowledge(self, job: Job) -> None:
-        """Jobs that finish while all turns are taken share one request."""
+    def _acknowledge(self, job: Job) -> None:
         self._finished.append(job.position)
-        async with self._ack_turns:
+        if not self._is_acknowledging:
+            self._is_acknowledging = True
+            self._spawn(self._send_acknowledgements())
+
+    async def _send_acknowledgements(self) -> None:
+        """The first request leaves at once. Jobs that finish before its answer share the next one."""
+        while self._finished:
             positions, self._finished = self._finished[:MOST_POSITIONS], self._finished[MOST_POSITIONS:]
-            if positions:
-                await self._send("ack", {"positions": positions}, ", ".join(positions))
+            request = self._spawn(self._send("ack", {"positions": positions}))
+            await asyncio.wait([request], timeout=ACK_PATIENCE)
+        self._is_acknowledging = False
 
-    async def _tell(self, action: str, job: Job, **members: object) -> bool:
-        return await self._send(action, {"position": job.position, "attempt": job.attempt, **members}, job.position)
+    async def _tell(self, action: str, job: Job, **members: object) -> None:
+        await self._send(action, {"position": job.position, "attempt": job.attempt, **members})
 
-    async def _send(self, action: str, body: dict[str, object], positions: str) -> bool:
-        """Returns False if the job is no longer this worker's. After any other failure, the job comes back by itself."""
+    async def _send(self, action: str, body: dict[str, object], read: _Reader = lambda _: None) -> None:
+        """After a failure, the jobs come back by themselves."""
         try:
-            await self._post(action, body)
+            await self._post(action, body, read)
         except Exception as error:  # The function for tokens can raise anything.
-            if isinstance(error, ConflictError) or (isinstance(error, TidingsError) and error.status == 404):
-                return False
-            log.error("The request '%s' has failed, so these jobs may run again: %s. %r", action, positions, error)
-        return True
+            is_over = isinstance(error, ConflictError) or (isinstance(error, TidingsError) and error.status == 404)
+            if not is_over:
+                log.error("The request '%s' in '%s' has failed, so jobs may run again. %r", action, self._group, error)
 
-    async def _post(self, action: str, body: dict[str, object]) -> None:
+    async def _post(self, action: str, body: dict[str, object], read: _Reader = lambda _: None) -> None:
         group, filter = (urllib.parse.quote(text, safe="") for text in (self._group, self._filter))
         path = f"/v1/groups/{group}/{action}?topic={filter}"
-        await self._transport.request("POST", path, lambda _: None, body=body, takes_turns=False)
+        await self._transport.request("POST", path, read, body=body, takes_turns=False)
+
+
+_message_fields = operator.attrgetter(*(field.name for field in dataclasses.fields(Message)))
 
 
 def _reason(text: str) -> str:

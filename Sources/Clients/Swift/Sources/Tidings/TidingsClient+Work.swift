@@ -30,6 +30,9 @@ public struct WorkerOptions: Sendable {
   public var start: Start
   /// The delay before the second attempt. It doubles with each further one, up to five minutes.
   public var retryDelay: Duration
+  /// After this time, an attempt has failed, and the handler's task is cancelled. A handler that goes on uses one of the
+  /// ``concurrency`` places until it returns.
+  public var timeLimit: Duration?
   /// Is told about jobs that have expired before their delivery.
   public var onGap: @Sendable (Gap) -> Void
   /// Is told about each error of the handler, and about results that could not be sent.
@@ -38,7 +41,7 @@ public struct WorkerOptions: Sendable {
   /// Creates options. By default, errors and gaps are written to standard error.
   public init(
     concurrency: Int = 1, ackWait: Duration = .seconds(30), attempts: Int = 10, start: Start = .earliest,
-    retryDelay: Duration = .seconds(1), onGap: (@Sendable (Gap) -> Void)? = nil,
+    retryDelay: Duration = .seconds(1), timeLimit: Duration? = nil, onGap: (@Sendable (Gap) -> Void)? = nil,
     onError: (@Sendable (GroupJob, any Error) -> Void)? = nil
   ) {
     self.concurrency = concurrency
@@ -46,6 +49,7 @@ public struct WorkerOptions: Sendable {
     self.attempts = attempts
     self.start = start
     self.retryDelay = retryDelay
+    self.timeLimit = timeLimit
     self.onGap = onGap ?? { Self.log("Jobs of \($0.topics) are missing (\($0.reason)).") }
     self.onError = onError ?? { Self.log("Job \($0.message.position) has failed in attempt \($0.attempt): \($1)") }
   }

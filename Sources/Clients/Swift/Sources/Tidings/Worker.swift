@@ -8,16 +8,39 @@ actor Worker {
   /// A worker that stops waits this long for the end of its stream.
   private static let leavingTime = Duration.seconds(5)
   private static let longestReason = 1_000
+  /// The most jobs that a node gives to one worker, and the most positions in one acknowledgement.
+  private static let mostJobs = 256
+  private static let mostPositions = 1_024
+  /// How long acknowledgements wait for the answer to earlier ones, whose node may hang.
+  private static let ackPatience = Duration.milliseconds(250)
+  /// After this time, a handler that was cancelled counts as stuck.
+  private static let cancelTime = Duration.seconds(1)
+
+  private struct TimeLimitExceeded: Error, CustomStringConvertible {
+    let limit: Duration
+    var description: String { "The job has exceeded its time limit of \(limit)." }
+  }
+
+  /// Names one attempt in a request, or in a node's list of the jobs that the worker has lost.
+  private struct JobName: Codable {
+    let position: String
+    let attempt: Int
+  }
+
+  private struct LostNotice: Decodable { let jobs: [JobName] }
+  private struct Extension: Decodable { let lost: [JobName] }
 
   /// The parameters of `/v1/events`.
   private struct Join: Encodable {
     let group, topic, since, worker: String
     let limit, ackWait, attempts: Int
+    let holding: [String]
   }
 
   /// The body of a request to `/v1/groups`. Each request uses some of these fields.
   private struct Fields: Encodable {
     var positions: [String]?
+    var jobs: [JobName]?
     var position, topic, reason, worker: String?
     var attempt, ackWait: Int?
     var delay: Double?
@@ -27,12 +50,11 @@ actor Worker {
     var job: GroupJob
     /// False after the group has said that this attempt is over.
     var isOwned = true
-    let extender: Task<Void, any Error>
   }
 
   private enum Membership {
     case outside, joining
-    case member(id: String)
+    case member(id: String, limit: Int)
   }
 
   private let group, filter, since: String
@@ -44,6 +66,12 @@ actor Worker {
   private var held: [String: HeldJob] = [:]
   private var waiting: [String] = []
   private var runningCount = 0
+  /// The handlers that still run after their time limit.
+  private var stuckCount = 0
+  private let placeChanges = AsyncStream<Void>.makeStream(bufferingPolicy: .bufferingNewest(1))
+  /// The jobs that wait to be acknowledged.
+  private var finished: [GroupJob] = []
+  private var isAcknowledging = false
   /// Each runs a handler and sends its result, or gives a job back.
   private var tasks: [UUID: Task<Void, Never>] = [:]
   private var membership = Membership.outside
@@ -56,11 +84,11 @@ actor Worker {
   ) throws {
     guard (1...256).contains(options.concurrency), (.seconds(1)...Self.longestDelay).contains(options.ackWait),
       (0...1_000).contains(options.attempts), (.zero...Self.longestDelay).contains(options.retryDelay),
-      let since = options.start.since
+      options.timeLimit.map({ $0 > .zero }) ?? true, let since = options.start.since
     else {
       throw TidingsError(
         .invalidRequest,
-        "A worker needs a concurrency from 1 to 256, an ackWait from 1 s to 12 hours, 0 to 1,000 attempts, a retryDelay of up to 12 hours, and .earliest, .latest or .since as its start."
+        "A worker needs a concurrency from 1 to 256, an ackWait from 1 s to 12 hours, 0 to 1,000 attempts, a retryDelay of up to 12 hours, a timeLimit above 0 if it has one, and .earliest, .latest or .since as its start."
       )
     }
     self.group = group
@@ -74,6 +102,13 @@ actor Worker {
 
   /// The work happens in tasks of its own, because a cancellation must not reach the running jobs.
   func run() async throws {
+    let keeping = Task {
+      while true {
+        try await Task.sleep(for: options.ackWait / 3)
+        extendAll()
+      }
+    }
+    defer { keeping.cancel() }
     let reading = Task { try await readStreams() }
     let result = await withTaskCancellationHandler {
       await reading.result
@@ -82,36 +117,45 @@ actor Worker {
     }
     isStopping = true
     leaving?.cancel()
-    // Only now can the jobs not come back to this worker.
-    for job in waiting.compactMap(forget) { track { await self.report("release", of: job) } }
+    releaseWaiting()
     while let task = tasks.values.first { await task.value }
     if !reading.isCancelled { try result.get() }
   }
 
   // MARK: The stream
 
+  private var places: Int { options.concurrency - stuckCount }
+
   private func readStreams() async throws {
     var hasJoined = false
     while !isStopping {
-      let delay = try await readStream(retriesForever: hasJoined)
+      let limit = places
+      guard limit > 0 else {
+        for await _ in placeChanges.stream { break }
+        continue
+      }
+      let delay = try await readStream(limit: limit, retriesForever: hasJoined)
       hasJoined = true
       membership = .outside
-      await extendAll()
-      if !isStopping { try await transport.pathWatch.pause(for: delay) }
+      releaseWaiting()
+      // This keeps the jobs if joining takes long. Without it, the group may keep them for only two seconds.
+      extendAll()
+      guard !isStopping, limit == places else { continue }
+      try await transport.pathWatch.pause(for: held.isEmpty ? delay : min(delay, Transport.delayAfterBreak))
     }
   }
 
-  private func readStream(retriesForever: Bool) async throws -> Duration {
+  private func readStream(limit: Int, retriesForever: Bool) async throws -> Duration {
     let join = Join(
-      group: group, topic: filter, since: since, worker: UUID().uuidString, limit: options.concurrency,
-      ackWait: ackWait, attempts: options.attempts)
+      group: group, topic: filter, since: since, worker: UUID().uuidString, limit: limit, ackWait: ackWait,
+      attempts: options.attempts, holding: ownJobs.map { "\($0.message.position):\($0.attempt):\($0.message.topic)" })
     membership = .joining
     let request = Transport.Request(
       path: "v1/events", body: try JSONEncoder().encode(join), topics: [], isStream: true,
       retriesForever: retriesForever)
     guard let stream = try await transport.openStream(request) else { return Transport.delayAfterBreak }
-    membership = .member(id: join.worker)
-    if isStopping { leave(join.worker) }
+    membership = .member(id: join.worker, limit: limit)
+    if isStopping || limit != places { leave(join.worker) }
     do {
       return try await stream.read(receive)
     } catch is DecodingError {
@@ -127,7 +171,7 @@ actor Worker {
     switch membership {
     case .outside: return reading.cancel()
     case .joining: break
-    case .member(let id): leave(id)
+    case .member(let id, _): leave(id)
     }
     let deadline = Task {
       try await Task.sleep(for: Self.leavingTime)
@@ -138,23 +182,18 @@ actor Worker {
   }
 
   /// The node then ends the stream. If this request fails, `stop` ends the stream instead.
-  private func leave(_ id: String) { leaving = Task { _ = try await send("leave", Fields(worker: id)) } }
+  private func leave(_ id: String) { leaving = Task { try await send("leave", Fields(worker: id)) } }
 
   private func receive(_ event: ServerSentEvent) throws {
     guard let data = event.data else { return }
     if event.type == "tidings.gap" { return options.onGap(try JSONDecoder().decode(Gap.self, from: data)) }
+    if event.type == "tidings.lost" { return lose(try JSONDecoder().decode(LostNotice.self, from: data).jobs) }
     guard try !event.isNotice, case let message = try Message(event: data, cursor: nil), let attempt = message.attempt
     else { return }
     let job = GroupJob(message: message, attempt: attempt)
     let position = message.position
-    if let extender = held[position]?.extender { return held[position] = HeldJob(job: job, extender: extender) }
-    let extender = Task {
-      while true {
-        try await Task.sleep(for: options.ackWait / 3)
-        await extend(position)
-      }
-    }
-    held[position] = HeldJob(job: job, extender: extender)
+    // A job that is here already only takes over the number of the new attempt.
+    guard held.updateValue(HeldJob(job: job), forKey: position) == nil else { return }
     waiting.append(position)
     startJobs()
   }
@@ -162,7 +201,7 @@ actor Worker {
   // MARK: Jobs
 
   private func startJobs() {
-    while !isStopping, runningCount < options.concurrency, !waiting.isEmpty {
+    while !isStopping, runningCount < places, !waiting.isEmpty {
       guard let job = held[waiting.removeFirst()]?.job else { continue }
       runningCount += 1
       track { await self.perform(job) }
@@ -170,18 +209,21 @@ actor Worker {
   }
 
   /// Runs work that `run` waits for, and that its cancellation does not reach.
-  private func track(_ work: @escaping @Sendable () async -> Void) {
+  @discardableResult
+  private func track(_ work: @escaping @Sendable () async -> Void) -> Task<Void, Never> {
     let id = UUID()
-    tasks[id] = Task {
+    let task = Task {
       await work()
       tasks[id] = nil
     }
+    tasks[id] = task
+    return task
   }
 
   private func perform(_ started: GroupJob) async {
     var failure: (any Error)?
     do {
-      if !["tidings.closed", "tidings.cleared"].contains(started.message.type) { try await handler(started) }
+      if !["tidings.closed", "tidings.cleared"].contains(started.message.type) { try await handleInTime(started) }
     } catch {
       failure = error
     }
@@ -190,13 +232,55 @@ actor Worker {
     runningCount -= 1
     startJobs()
     switch failure {
-    case nil: await report("ack", of: job)
+    case nil: acknowledge(job)
     case let letter as DeadLetter:
       await report("fail", of: job, Fields(topic: job.message.topic, reason: Self.reason(letter.reason)))
     case let error?:
       options.onError(job, error)
       await report("retry", of: job, Fields(reason: Self.reason("\(error)"), delay: delay(after: job.attempt)))
     }
+  }
+
+  /// Returns after the time limit at the latest. A handler that is still running then keeps its place.
+  private func handleInTime(_ job: GroupJob) async throws {
+    guard let limit = options.timeLimit else { return try await handler(job) }
+    let call = Task { [handler] in try await handler(job) }
+    if await Self.ends(call, within: limit) { return try await call.value }
+    call.cancel()
+    if await !Self.ends(call, within: Self.cancelTime) {
+      // The group must know that the place is gone before it hears that the job has failed.
+      await countStuck(1)
+      Task {
+        _ = await call.result
+        await countStuck(-1)
+      }
+    }
+    throw TimeLimitExceeded(limit: limit)
+  }
+
+  /// A task group would not do, because it waits for a child that ignores its cancellation.
+  private static func ends<Failure>(_ task: Task<Void, Failure>, within time: Duration) async -> Bool {
+    let (outcomes, first) = AsyncStream<Bool>.makeStream()
+    let timer = Task {
+      try await Task.sleep(for: time)
+      first.yield(false)
+    }
+    defer { timer.cancel() }
+    Task {
+      _ = await task.result
+      first.yield(true)
+    }
+    return await outcomes.first { _ in true } ?? false
+  }
+
+  /// Ends the stream, whose limit is no longer the number of places. The next stream takes over the jobs.
+  private func countStuck(_ change: Int) async {
+    stuckCount += change
+    placeChanges.continuation.yield()
+    startJobs()
+    guard case .member(let id, let limit) = membership, limit != places else { return }
+    leave(id)
+    _ = await leaving?.result
   }
 
   private static func reason(_ text: String) -> String { String(text.unicodeScalars.prefix(longestReason)) }
@@ -207,65 +291,86 @@ actor Worker {
     return min(min(doubled, limit) * .random(in: 1...1.25), Self.longestDelay / .seconds(1))
   }
 
-  private func forget(_ position: String) -> GroupJob? {
-    let entry = held.removeValue(forKey: position)
-    entry?.extender.cancel()
-    return entry?.job
+  private func forget(_ position: String) -> GroupJob? { held.removeValue(forKey: position)?.job }
+
+  /// Call this when the stream has ended. Before that, the jobs would come back on it.
+  private func releaseWaiting() {
+    for job in waiting.compactMap(forget) { track { await self.report("release", of: job) } }
+    waiting = []
   }
 
-  private func extend(_ position: String) async {
-    guard let entry = held[position], entry.isOwned else { return }
-    let isOwned = await report("extend", of: entry.job, Fields(ackWait: ackWait))
-    guard !isOwned, held[position]?.job.attempt == entry.job.attempt else { return }
-    held[position]?.isOwned = false
-    if let index = waiting.firstIndex(of: position) { _ = forget(waiting.remove(at: index)) }
-  }
+  private var ownJobs: [GroupJob] { held.values.filter(\.isOwned).prefix(Self.mostJobs).map(\.job) }
 
-  /// The group keeps the jobs of a stream that has ended for only two seconds.
-  private func extendAll() async {
-    let extending = Task {
-      await withTaskGroup(of: Void.self) { requests in
-        for position in held.keys { requests.addTask { await self.extend(position) } }
-      }
+  private func lose(_ jobs: [JobName]) {
+    for job in jobs where held[job.position]?.job.attempt == job.attempt {
+      held[job.position]?.isOwned = false
+      if let index = waiting.firstIndex(of: job.position) { _ = forget(waiting.remove(at: index)) }
     }
-    let deadline = Task {
-      try await Task.sleep(for: options.ackWait / 3)
-      extending.cancel()
-    }
-    await extending.value
-    deadline.cancel()
   }
 
   // MARK: Requests
 
-  /// Returns false if the group says that the job is finished, or in another attempt. After any other failure, the job
-  /// comes back by itself.
-  @discardableResult
-  private func report(_ action: String, of job: GroupJob, _ fields: Fields = Fields()) async -> Bool {
-    var fields = fields
-    if action == "ack" {
-      fields.positions = [job.message.position]
-    } else {
-      fields.position = job.message.position
-      fields.attempt = job.attempt
+  /// No extension waits for an earlier one, whose node may hang.
+  private func extendAll() {
+    let jobs = ownJobs
+    guard !jobs.isEmpty else { return }
+    let fields = Fields(
+      jobs: jobs.map { JobName(position: $0.message.position, attempt: $0.attempt) }, ackWait: ackWait)
+    let request = Task {
+      await reporting(to: jobs) {
+        lose(try await transport.send(self.request("extend", fields)) { try $0.decode(Extension.self) }.lost)
+      }
     }
+    // By then, newer extensions have replaced it.
+    Task { [time = options.ackWait] in if await !Self.ends(request, within: time) { request.cancel() } }
+  }
+
+  /// Sends a request at once, unless one is on its way. Jobs that finish before its answer share the next one.
+  private func acknowledge(_ job: GroupJob) {
+    finished.append(job)
+    guard !isAcknowledging else { return }
+    isAcknowledging = true
+    track { await self.sendAcknowledgements() }
+  }
+
+  private func sendAcknowledgements() async {
+    while !finished.isEmpty {
+      let jobs = Array(finished.prefix(Self.mostPositions))
+      finished.removeFirst(jobs.count)
+      _ = await Self.ends(track { await self.sendAcknowledgement(of: jobs) }, within: Self.ackPatience)
+    }
+    isAcknowledging = false
+  }
+
+  private func sendAcknowledgement(of jobs: [GroupJob]) async {
+    await reporting(to: jobs) { try await send("ack", Fields(positions: jobs.map(\.message.position))) }
+  }
+
+  private func report(_ action: String, of job: GroupJob, _ fields: Fields = Fields()) async {
+    var fields = fields
+    fields.position = job.message.position
+    fields.attempt = job.attempt
+    await reporting(to: [job]) { try await send(action, fields) }
+  }
+
+  /// Tells the application if a request about jobs fails. The jobs then come back by themselves.
+  private func reporting(to jobs: [GroupJob], _ request: () async throws -> Void) async {
     do {
-      return try await send(action, fields)
+      try await request()
+    } catch let error as TidingsError where error.kind != .address && (error.status == 404 || error.status == 409) {
+      // The job is finished, or in another attempt.
     } catch {
-      if !Task.isCancelled { options.onError(job, error) }
-      return true
+      for job in jobs where !Task.isCancelled { options.onError(job, error) }
     }
   }
 
-  private func send(_ action: String, _ fields: Fields) async throws -> Bool {
-    let request = Transport.Request(
+  private func send(_ action: String, _ fields: Fields) async throws {
+    try await transport.send(request(action, fields)) { try $0.requireNoContent() }
+  }
+
+  private func request(_ action: String, _ fields: Fields) throws -> Transport.Request {
+    Transport.Request(
       path: "v1/groups/\(group)/\(action)", body: try JSONEncoder().encode(fields), topics: [],
       query: "topic=\(Transport.percentEncoded(filter))")
-    do {
-      try await transport.send(request) { try $0.requireNoContent() }
-      return true
-    } catch let error as TidingsError where error.kind != .address && (error.status == 404 || error.status == 409) {
-      return false
-    }
   }
 }

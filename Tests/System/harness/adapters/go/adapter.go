@@ -37,7 +37,7 @@ type command struct {
 	Text                                                            *string
 	JSON, Publish                                                   any
 	Properties                                                      map[string][]string
-	RetryFor, ExpiresIn, AckWait, RetryDelay                        float64
+	RetryFor, ExpiresIn, AckWait, RetryDelay, TimeLimit             float64
 	Count                                                           int
 	Last, Attempts, Concurrency                                     *int
 	Retain, Close, Retained, Newest, Server, Continues, ExpectsJSON bool
@@ -468,6 +468,7 @@ func sign(c command) (string, error) {
 
 func work(cl *client, c command) {
 	options := &tidings.WorkOptions{Start: start(c), AckWait: seconds(c.AckWait), RetryDelay: seconds(c.RetryDelay)}
+	options.TimeLimit = seconds(c.TimeLimit)
 	// In the commands, 0 is a value. In the options, it selects the default.
 	for option, value := range map[*int]*int{&options.Attempts: c.Attempts, &options.Concurrency: c.Concurrency} {
 		if value != nil {
@@ -478,8 +479,11 @@ func work(cl *client, c command) {
 	}
 	handler := func(ctx context.Context, job tidings.Job) error {
 		request := object{"topic": job.Topic, "position": job.Position, "attempt": job.Attempt, "text": string(job.Data)}
-		status, body, err := fetch(ctx, http.MethodPost, c.URL, must(json.Marshal(request)))
+		status, body, err := fetch(context.WithoutCancel(ctx), http.MethodPost, c.URL, must(json.Marshal(request)))
 		switch {
+		case body == "hang":
+			<-ctx.Done()
+			return ctx.Err()
 		case err != nil || status == http.StatusOK:
 			return err
 		case status == http.StatusUnprocessableEntity:

@@ -66,7 +66,7 @@ public final class Adapter {
     Map<String, List<String>> properties;
     Map<String, String> data;
     JsonElement json, publish;
-    Double retryFor, expiresIn, ackWait, retryDelay, ttl, interval;
+    Double retryFor, expiresIn, ackWait, retryDelay, timeLimit, ttl, interval;
     List<Command> messages;
     Boolean stored;
     Integer count, last, concurrency, attempts, size, index, maxBytes;
@@ -452,11 +452,12 @@ public final class Adapter {
     if (c.ackWait != null) options.ackWait(seconds(c.ackWait));
     if (c.attempts != null) options.attempts(c.attempts);
     if (c.retryDelay != null) options.retryDelay(seconds(c.retryDelay));
+    if (c.timeLimit != null) options.timeLimit(seconds(c.timeLimit));
     if (c.since != null) options.from(start(c.since));
     return client.work(c.group, c.filter, options, job -> {
       Map<String, Object> body = object("topic", job.getTopic(), "position", job.getPosition());
       body.putAll(object("attempt", job.getAttempt(), "text", job.getText()));
-      fetch(c.url, body);
+      if (fetch(c.url, body).equals("hang")) Thread.sleep(Long.MAX_VALUE);
     });
   }
 

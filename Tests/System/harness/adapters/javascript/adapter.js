@@ -306,15 +306,21 @@ const commands = {
     return (await createGrants(secret, user, options).catch(asInvalidRequest))[topic];
   },
 
-  work({ name, client, group, filter, url, ackWait, retryDelay, ...options }) {
-    async function handler({ topic, position, attempt, data: text }) {
+  work({ name, client, group, filter, url, ackWait, retryDelay, timeLimit, ...options }) {
+    async function handler({ topic, position, attempt, data: text }, { signal }) {
       const response = await fetch(url, { method: "POST", body: JSON.stringify({ topic, position, attempt, text }) });
       const answer = await response.text();
       if (!response.ok) throw new (response.status === 422 ? DeadLetter : Error)(answer);
+      if (answer === "hang" && !signal.aborted)
+        await new Promise((resolve) => signal.addEventListener("abort", resolve));
     }
     const stopping = new AbortController();
     control.signal.addEventListener("abort", () => stopping.abort());
-    const times = { ackWait: ackWait && ackWait * 1000, retryDelay: retryDelay && retryDelay * 1000 };
+    const times = {
+      ackWait: ackWait && ackWait * 1000,
+      retryDelay: retryDelay && retryDelay * 1000,
+      timeLimit: timeLimit && timeLimit * 1000,
+    };
     const ended = clients[client].work(group, filter, handler, { ...options, ...times, signal: stopping.signal });
     ended.catch(() => {}); // It is the reply to a later command.
     workers[name] = { stopping, ended };

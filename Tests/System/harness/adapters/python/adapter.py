@@ -237,15 +237,17 @@ async def history(client, topic, count, before=None, upTo=None):
     ]
 
 
-async def work(name, client, group, filter, url, ackWait=30, retryDelay=1, **options):
+async def work(name, client, group, filter, url, ackWait=30, retryDelay=1, timeLimit=None, **options):
     def handler(job):
         body = json.dumps({"topic": job.topic, "position": job.position, "attempt": job.attempt, "text": job.data})
         try:
-            urllib.request.urlopen(url, body.encode()).close()
+            with urllib.request.urlopen(url, body.encode()) as response:
+                return asyncio.sleep(3600) if response.read() == b"hang" else None
         except urllib.error.HTTPError as error:
             raise (tidings.DeadLetter if error.code == 422 else RuntimeError)(error.read().decode()) from None
 
-    running = clients[client].work(group, filter, handler, ack_wait=ackWait, retry_delay=retryDelay, **options)
+    options |= {"ack_wait": ackWait, "retry_delay": retryDelay, "time_limit": timeLimit}
+    running = clients[client].work(group, filter, handler, **options)
     workers[name] = asyncio.create_task(running)
 
 

@@ -23,7 +23,7 @@ enum Adapter {
     let data: [String: String]?
     let publish: Permission?
     let json: [String: [Int?]]?
-    let retryFor, loadTimeout, expiresIn, ackWait, retryDelay: Double?
+    let retryFor, loadTimeout, expiresIn, ackWait, retryDelay, timeLimit: Double?
     let count, last, concurrency, attempts: Int?
     let retain, close, retained, newest, continues, enter, server: Bool?
   }
@@ -259,6 +259,7 @@ enum Adapter {
     if let count = command.attempts { options.attempts = count }
     if let seconds = command.ackWait { options.ackWait = .seconds(seconds) }
     if let seconds = command.retryDelay { options.retryDelay = .seconds(seconds) }
+    options.timeLimit = command.timeLimit.map { .seconds($0) }
     return Task { [options, jobSession] in
       try await client.work(group: command.group!, filter: command.filter!, options: options) { job in
         let message = job.message
@@ -267,9 +268,9 @@ enum Adapter {
         request.httpBody = try JSONSerialization.data(withJSONObject: [
           "topic": message.topic, "position": message.position, "attempt": job.attempt, "text": message.text,
         ])
-        let (body, response) = try await jobSession.data(for: request)
+        let (body, response) = try await Task { [request] in try await jobSession.data(for: request) }.value
         switch (response as! HTTPURLResponse).statusCode {
-        case 200: return
+        case 200: if body == Data("hang".utf8) { try await Task.sleep(for: .seconds(3600)) }
         case 422: throw DeadLetter(String(decoding: body, as: UTF8.self))
         default: throw JobError(answer: String(decoding: body, as: UTF8.self))
         }

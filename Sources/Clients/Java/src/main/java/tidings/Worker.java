@@ -3,6 +3,7 @@ package tidings;
 import static java.util.Objects.requireNonNull;
 
 import com.google.gson.Gson;
+import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonParseException;
 import java.io.IOException;
@@ -14,7 +15,9 @@ import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Future;
 import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.logging.Level;
 import okhttp3.Response;
@@ -29,13 +32,22 @@ public final class Worker implements AutoCloseable {
   private static final long LEAVE_MILLIS = 5_000;
   private static final long LONGEST_BACKOFF_MILLIS = 300_000;
   private static final int MAX_REASON_LENGTH = 1_000;
+  /** The most jobs that a node gives to one worker, and the most positions in one acknowledgement. */
+  private static final int MAX_JOBS = 256;
+  private static final int MAX_POSITIONS = 1_024;
+  /** How long acknowledgements wait for the answer to earlier ones, whose node may hang. */
+  private static final long ACK_PATIENCE_MILLIS = 250;
+  /** After this time, a handler that was interrupted counts as stuck. */
+  private static final long CANCEL_MILLIS = 1_000;
+  /** The longest pause between two streams while the worker has jobs. The group may keep them for only 2 s. */
+  private static final long RECONNECT_MILLIS = 250;
 
   /** A job that waits or runs here. The worker's lock guards its fields. */
   private static final class Held {
     Job job;
     boolean isRunning;
-    /** When to ask for more time, or never if the attempt is over. */
-    long due;
+    /** The group has said that this attempt is over. */
+    boolean isLost;
   }
 
   private final Transport transport;
@@ -47,6 +59,7 @@ public final class Worker implements AutoCloseable {
   private final long ackWaitSeconds;
   private final long extensionMillis;
   private final long retryMillis;
+  private final long timeLimitMillis;
   private final int attempts;
   private final Start start;
 
@@ -61,8 +74,13 @@ public final class Worker implements AutoCloseable {
 
   private final Map<String, Held> held = new LinkedHashMap<>();
   private int running;
+  /** The handlers that still run after their time limit. The reader reads it without the worker's lock. */
+  private volatile int stuck;
+  private final List<String> unacknowledged = new ArrayList<>();
+  private boolean isAcknowledging;
   private boolean isStopping;
   private String streamId;
+  private volatile int streamLimit;
   private boolean isMember;
 
   Worker(TidingsClient client, String group, String filter, WorkerOptions options, JobHandler handler) {
@@ -76,6 +94,7 @@ public final class Worker implements AutoCloseable {
     ackWaitSeconds = options.ackWaitSeconds;
     extensionMillis = ackWaitSeconds * 1_000 / 3;
     retryMillis = options.retryMillis;
+    timeLimitMillis = options.timeLimitMillis;
     attempts = options.attempts;
     start = options.start;
   }
@@ -104,6 +123,7 @@ public final class Worker implements AutoCloseable {
     if (!isStopping) {
       isStopping = true;
       if (isMember) leave();
+      if (places() == 0) reader.cancel();
       Task timer = new Task();
       transport.threads.start(timer, () -> {
         timer.await(left, LEAVE_MILLIS);
@@ -122,11 +142,16 @@ public final class Worker implements AutoCloseable {
   private void takeJobs() {
     try {
       while (true) {
+        reader.waitUntil(() -> places() > 0, Transport.FOREVER);
         Runnable pause = streams.open(this::join, this::read);
-        // The node gives the jobs of a broken stream to other workers, unless they are extended now.
-        reader.await(extendJobs(true), extensionMillis);
+        releaseWaitingJobs();
+        extendJobs(); // This keeps the jobs if joining takes long.
         checkNotStopping();
-        pause.run();
+        if (ownJobs().isEmpty()) {
+          pause.run();
+        } else {
+          reader.pause(Transport.random(RECONNECT_MILLIS));
+        }
       }
     } catch (CancellationException e) {
       // The worker was stopped, or its client was closed.
@@ -135,7 +160,10 @@ public final class Worker implements AutoCloseable {
       failure = e;
     } finally {
       left.complete(null);
-      releaseWaitingJobs();
+      synchronized (this) {
+        isStopping = true;
+        releaseWaitingJobs();
+      }
       endActivity();
     }
   }
@@ -148,11 +176,21 @@ public final class Worker implements AutoCloseable {
     if (isStopping()) throw new CancellationException();
   }
 
+  private int places() {
+    return concurrency - stuck;
+  }
+
   private synchronized Query join() {
     checkNotStopping();
     streamId = UUID.randomUUID().toString();
-    Query query = new Query(Query.Type.STREAM, Collections.emptySet(), "events");
-    query.with("limit", concurrency).with("ackWait", ackWaitSeconds).with("attempts", attempts);
+    // If the last place has gone since the reader has looked, the stream ends as soon as it has begun.
+    streamLimit = Math.max(1, places());
+    JsonArray holding = new JsonArray();
+    for (Job job : ownJobs()) holding.add(job.getPosition() + ":" + job.getAttempt() + ":" + job.getTopic());
+    JsonObject body = new JsonObject();
+    body.add("holding", holding);
+    Query query = new Query(Query.Type.STREAM, Collections.emptySet(), "events").posting(body);
+    query.with("limit", streamLimit).with("ackWait", ackWaitSeconds).with("attempts", attempts);
     query.with(start.parameter, start.value.getAsString());
     return query.with("group", group).with("topic", filter).with("worker", streamId).with("format", "json");
   }
@@ -169,12 +207,14 @@ public final class Worker implements AutoCloseable {
         if (event.type.equals("tidings.gap")) {
           Transport.LOG.warning("The group '" + group + "' has missed jobs: " + event.data);
         }
+        if (event.type.equals("tidings.lost")) lose(new Fields(event.data).objects("jobs"));
         Fields message = event.message();
         if (message != null && message.has("attempt")) accept(new Job(message, gson));
       }
     } catch (IOException e) {
       transport.dropConnectionsAfter(e);
-      if (expectsEnd || isStopping() || reader.isWoken()) return () -> reader.pause(Transport.random(250));
+      expectsEnd |= isStopping() || reader.isWoken() || streamLimit != places();
+      if (expectsEnd) return () -> reader.pause(Transport.random(RECONNECT_MILLIS));
       return streams.recover(stream, e);
     } catch (JsonParseException e) {
       Transport.LOG.log(Level.WARNING, "The group '" + group + "' has sent a malformed job, which will come again.", e);
@@ -187,34 +227,63 @@ public final class Worker implements AutoCloseable {
 
   private synchronized void setMember(boolean value) {
     isMember = value;
-    if (isMember && isStopping) leave();
+    if (isMember && (isStopping || streamLimit != places())) leave();
   }
 
   /** The node then ends the stream, after the jobs that it has sent. */
-  private void leave() {
+  private CompletableFuture<Void> leave() {
     JsonObject body = new JsonObject();
     body.addProperty("worker", streamId);
-    send("leave", body, Transport.now() + LEAVE_MILLIS);
+    return send("leave", body, Transport.now() + LEAVE_MILLIS);
   }
 
   /** A job that is here already does not run again. It only takes over the number of the new attempt. */
   private synchronized void accept(Job job) {
     Held entry = held.computeIfAbsent(job.getPosition(), position -> new Held());
     entry.job = job;
-    entry.due = Transport.now() + extensionMillis;
+    entry.isLost = false;
     startJobs();
   }
 
   private synchronized void startJobs() {
     for (Held entry : held.values()) {
-      if (isStopping || running == concurrency || keeper.isCancelled()) return;
+      if (isStopping || running >= places() || keeper.isCancelled()) return;
       if (entry.isRunning) continue;
       entry.isRunning = true;
       running++;
       activities.incrementAndGet();
       Job job = entry.job;
-      transport.threads.pool().execute(() -> finish(entry, handle(job)));
+      transport.threads.pool().execute(() -> finish(entry, timeLimitMillis == 0 ? handle(job) : handleInTime(job)));
     }
+  }
+
+  /** Like {@link #handle}, but returns after the time limit at the latest. */
+  private Throwable handleInTime(Job job) {
+    CompletableFuture<Void> begun = new CompletableFuture<>();
+    CompletableFuture<Throwable> ended = new CompletableFuture<>();
+    Future<?> call = transport.threads.pool().submit(() -> {
+      begun.complete(null);
+      ended.complete(handle(job));
+    });
+    begun.join(); // A call that is cancelled before it has begun would never end.
+    Task timer = new Task();
+    if (timer.await(ended, timeLimitMillis)) return ended.join();
+    call.cancel(true);
+    if (!timer.await(ended, CANCEL_MILLIS)) {
+      Transport.LOG.warning("A handler in '" + group + "' still runs after its time limit, and keeps its place.");
+      // The group must know that the place is gone before it hears that the job has failed.
+      timer.await(countStuck(1), LEAVE_MILLIS);
+      ended.thenRun(() -> countStuck(-1));
+    }
+    return new TimeoutException("The job has exceeded its time limit of " + timeLimitMillis + " ms.");
+  }
+
+  /** Ends the stream, whose limit is no longer the number of places. The next stream takes over the jobs. */
+  private synchronized CompletableFuture<Void> countStuck(int change) {
+    stuck += change;
+    reader.signal();
+    startJobs();
+    return isMember && streamLimit != places() ? leave() : CompletableFuture.completedFuture(null);
   }
 
   /** Returns what the handler has thrown, or null. */
@@ -240,9 +309,7 @@ public final class Worker implements AutoCloseable {
     }
     JsonObject body = identify(job);
     if (error == null) {
-      body = new JsonObject();
-      body.add("positions", Fields.array(Collections.singleton(job.getPosition())));
-      report("ack", body);
+      acknowledge(job);
     } else if (error instanceof DeadLetterException) {
       body.addProperty("topic", job.getTopic());
       body.addProperty("reason", shorten(String.valueOf(error.getMessage())));
@@ -267,45 +334,74 @@ public final class Worker implements AutoCloseable {
 
   /** Only after the stream has ended, or the node would send them here again. */
   private synchronized void releaseWaitingJobs() {
-    isStopping = true;
     for (Held entry : held.values()) {
       if (!entry.isRunning) report("release", identify(entry.job));
     }
     held.values().removeIf(entry -> !entry.isRunning);
   }
 
+  private synchronized List<Job> ownJobs() {
+    List<Job> jobs = new ArrayList<>();
+    for (Held entry : held.values()) {
+      if (!entry.isLost && jobs.size() < MAX_JOBS) jobs.add(entry.job);
+    }
+    return jobs;
+  }
+
+  private synchronized void lose(List<Fields> jobs) {
+    for (Fields job : jobs) {
+      Held entry = held.get(job.string("position"));
+      if (entry == null || entry.job.getAttempt() != job.number("attempt", 0)) continue;
+      entry.isLost = true;
+      if (!entry.isRunning) held.remove(entry.job.getPosition());
+    }
+  }
+
   private void keepJobs() {
     while (true) {
-      keeper.sleep(millisUntilExtension());
-      extendJobs(false);
+      keeper.sleep(extensionMillis);
+      extendJobs();
     }
   }
 
-  private synchronized long millisUntilExtension() {
-    long now = Transport.now();
-    return held.values().stream().mapToLong(entry -> entry.due).reduce(now + extensionMillis, Math::min) - now;
+  /** No extension waits for an earlier one, whose node may hang. */
+  private void extendJobs() {
+    JsonArray jobs = new JsonArray();
+    for (Job job : ownJobs()) jobs.add(identify(job));
+    if (jobs.size() == 0) return;
+    JsonObject body = new JsonObject();
+    body.add("jobs", jobs);
+    body.addProperty("ackWait", ackWaitSeconds);
+    send("extend", body, Transport.now() + extensionMillis, response -> {
+      lose(Transport.json(response).objects("lost"));
+      return null;
+    });
   }
 
-  private synchronized CompletableFuture<Void> extendJobs(boolean all) {
-    long now = Transport.now();
-    List<CompletableFuture<?>> answers = new ArrayList<>();
-    for (Held entry : new ArrayList<>(held.values())) {
-      if (entry.due == Transport.FOREVER || entry.due > now && !all) continue;
-      entry.due = now + extensionMillis;
-      Job job = entry.job;
-      JsonObject body = identify(job);
-      body.addProperty("ackWait", ackWaitSeconds);
-      answers.add(send("extend", body, entry.due).thenAccept(isOurs -> {
-        if (!isOurs) lose(entry, job);
-      }));
-    }
-    return CompletableFuture.allOf(answers.toArray(new CompletableFuture<?>[0]));
+  /** Sends a request at once, unless one is on its way. Jobs that finish before its answer share the next one. */
+  private synchronized void acknowledge(Job job) {
+    unacknowledged.add(job.getPosition());
+    if (isAcknowledging) return;
+    isAcknowledging = true;
+    activities.incrementAndGet();
+    transport.threads.pool().execute(() -> {
+      Task timer = new Task();
+      for (JsonObject body = nextAcknowledgement(); body != null; body = nextAcknowledgement()) {
+        timer.await(report("ack", body), ACK_PATIENCE_MILLIS);
+      }
+      endActivity();
+    });
   }
 
-  private synchronized void lose(Held entry, Job job) {
-    if (entry.job != job) return; // It was delivered here again meanwhile.
-    entry.due = Transport.FOREVER;
-    if (!entry.isRunning) held.remove(job.getPosition(), entry);
+  /** Returns null if no job has finished since the last call. */
+  private synchronized JsonObject nextAcknowledgement() {
+    isAcknowledging = !unacknowledged.isEmpty();
+    if (!isAcknowledging) return null;
+    List<String> positions = unacknowledged.subList(0, Math.min(unacknowledged.size(), MAX_POSITIONS));
+    JsonObject body = new JsonObject();
+    body.add("positions", Fields.array(positions));
+    positions.clear();
+    return body;
   }
 
   private static JsonObject identify(Job job) {
@@ -316,21 +412,25 @@ public final class Worker implements AutoCloseable {
   }
 
   /** Sends the result of a job. If that fails, the job comes back by itself. */
-  private void report(String action, JsonObject body) {
+  private CompletableFuture<Void> report(String action, JsonObject body) {
     activities.incrementAndGet();
-    send(action, body, transport.deadline()).whenComplete((isOurs, error) -> endActivity());
+    return send(action, body, transport.deadline()).whenComplete((nothing, error) -> endActivity());
   }
 
-  /** The result is false if the job is finished, or this attempt is over. */
-  private CompletableFuture<Boolean> send(String action, JsonObject body, long deadline) {
+  private CompletableFuture<Void> send(String action, JsonObject body, long deadline) {
+    return send(action, body, deadline, response -> null);
+  }
+
+  /** It is no failure if the job is finished, or its attempt is over. */
+  private CompletableFuture<Void> send(String action, JsonObject body, long deadline, Transport.Reader<Void> reader) {
     Query query = new Query(Query.Type.CALL, Collections.emptySet(), "groups", group, action);
     query.with("topic", filter).posting(body);
     // Not in the client's queue, where publishes could delay an extension.
     return transport.submit(transport.threads::start, task -> {
       try {
-        return transport.new Retries(task, deadline).send(() -> query, response -> true);
+        return transport.new Retries(task, deadline).send(() -> query, reader);
       } catch (TidingsException e) {
-        if (e.status == 409 || e.status == 404 && e.getKind() == TidingsException.Kind.INVALID_REQUEST) return false;
+        if (e.status == 409 || e.status == 404 && e.getKind() == TidingsException.Kind.INVALID_REQUEST) return null;
         Transport.LOG.warning(
             "The request '" + action + "' in the group '" + group + "' has failed. " + e.getMessage());
         throw e;

@@ -12,6 +12,8 @@ public final class WorkerOptions {
   long ackWaitSeconds = 30;
   int attempts = 10;
   long retryMillis = 1_000;
+  /** 0 means no limit. */
+  long timeLimitMillis;
   Start start = Start.earliest();
 
   /** Creates the default options. */
@@ -50,6 +52,17 @@ public final class WorkerOptions {
   public WorkerOptions retryDelay(@NotNull Duration time) {
     check(!time.isNegative() && time.getSeconds() <= LONGEST_SECONDS, "retryDelay must be 0 to 43,200 seconds.");
     retryMillis = time.toMillis();
+    return this;
+  }
+
+  /**
+   * Sets after how long an attempt has failed, and the handler's thread is interrupted. By default, there is no limit.
+   * A handler that goes on uses one of the {@link #concurrency} places until it returns.
+   */
+  @NotNull
+  public WorkerOptions timeLimit(@NotNull Duration time) {
+    check(time.toMillis() >= 1, "timeLimit must be at least 1 ms.");
+    timeLimitMillis = time.toMillis();
     return this;
   }
 
