@@ -169,7 +169,7 @@ struct GroupJob {
 
   /// The lease has ended at the edge. Returns false if the worker has changed the lease at the same moment.
   mutating func abandon(at now: Instant) -> Bool {
-    guard case .running(let edge, let keptUntil) = state, keptUntil ?? now <= now else { return false }
+    guard case .running(let edge, let keptUntil) = state, (keptUntil ?? now) <= now else { return false }
     countFailure(isReported: false)
     state = .returning(edge, retryAt: now)
     return true

@@ -150,7 +150,7 @@ extension GroupProgress: Row {
   }
 
   fileprivate mutating func claim(_ offsets: [Offset], by session: UInt64) -> Bool {
-    guard offsets.allSatisfy({ owner(of: $0) ?? session == session }) else { return false }
+    guard offsets.allSatisfy({ (owner(of: $0) ?? session) == session }) else { return false }
     for offset in offsets {
       let index = claims.lowerBound { $0.offset < offset }
       if index == claims.count || claims[index].offset != offset {

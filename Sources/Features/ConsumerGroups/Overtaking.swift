@@ -41,7 +41,7 @@ struct Overtaking {
   var hasFailures: Bool { !failures.isEmpty }
 
   func isDeprioritized(_ publisher: UInt64?) -> Bool {
-    publisher.flatMap { failures[$0] } ?? 0 >= Self.failuresToDeprioritize
+    (publisher.flatMap { failures[$0] } ?? 0) >= Self.failuresToDeprioritize
   }
 
   mutating func countFailure(of publisher: UInt64?) {

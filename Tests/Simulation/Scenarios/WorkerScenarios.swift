@@ -136,7 +136,7 @@ private final class ScriptedWorker: SimulatedClient {
   private func post(_ action: String, _ body: String) {
     guard !isStopped else { return }
     cluster.request("POST", "/v1/groups/g/\(action)?topic=h/%23", body: body, to: nodes[0]) { [self] response in
-      if response?.status ?? 503 == 503 { cluster.after(.milliseconds(200)) { self.post(action, body) } }
+      if (response?.status ?? 503) == 503 { cluster.after(.milliseconds(200)) { self.post(action, body) } }
     }
   }
 }

@@ -89,7 +89,7 @@ extension GroupService {
       let position = edge.shardMap.position(shard, job.name.position.offset)
       let earlier = group.leases[position]
       guard earlier?.hasFailed != true,
-        earlier?.attempt ?? group.queuedAttempt(at: position) ?? job.name.attempt == job.name.attempt
+        (earlier?.attempt ?? group.queuedAttempt(at: position) ?? job.name.attempt) == job.name.attempt
       else {
         worker.lose(job.name, .attemptOver)
         continue
