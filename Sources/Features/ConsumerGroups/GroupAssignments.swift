@@ -218,13 +218,17 @@ struct GroupAssignments {
     for offset in offsets where jobs[offset]?.edge == edge { jobs.update(offset) { $0.forgetCopy() } }
   }
 
-  /// Ends attempts whose leases have ended at the edge. Without an edge, a client is about to move the jobs to the
-  /// dead-letter queue. Returns whether the group has begun and not finished one of the jobs.
+  /// Ends attempts whose leases have ended at the edge. Returns whether the group has begun and not finished one of the
+  /// jobs.
+  ///
+  /// Without an edge, a client is about to move the jobs to the dead-letter queue. Their attempts go on until then, so
+  /// that they are not delivered again meanwhile.
   @discardableResult mutating func countFailure(of offsets: [Offset], from edge: EdgeIdentity?, at now: Instant) -> Bool
   {
     for offset in offsets {
-      guard let job = jobs[offset], edge == nil || job.edge == edge else { continue }
-      if jobs.update(offset, { $0.abandon(at: now) }) { overtaking.countFailure(of: job.publisher) }
+      guard let job = jobs[offset] else { continue }
+      let hasFailed = edge == nil ? job.isInAttempt : job.edge == edge && jobs.update(offset) { $0.abandon(at: now) }
+      if hasFailed { overtaking.countFailure(of: job.publisher) }
     }
     return offsets.contains { jobs[$0] != nil }
   }

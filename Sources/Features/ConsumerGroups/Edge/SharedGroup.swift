@@ -300,6 +300,8 @@ public final class SharedGroup {
     let credit = min(min(credit ?? membership.held.count, GroupLimits.memberCredit) + ofWorkers, GroupLimits.credit)
     let members = min(self.members.count, GroupLimits.members)
     var operations = parts(of: exchange(&membership.acknowledged, with: [])).map { GroupOperation.acknowledge($0) }
+    // A report no longer lists these jobs, so after it the leader would take them for untried.
+    operations += parts(of: exchange(&membership.failed, with: [])).map { .countFailure($0) }
     if members == 0, membership.mustReport, membership.held.isEmpty {
       membership.mustReport = leases.values.contains { $0.shardIndex == shardIndex }
     }
@@ -326,7 +328,6 @@ public final class SharedGroup {
     }
     operations += exchange(&membership.handedOver, with: [])
     operations += parts(of: exchange(&membership.delivered, with: [])).map { .delivered($0) }
-    operations += parts(of: exchange(&membership.failed, with: [])).map { .countFailure($0) }
     operations += parts(of: exchange(&membership.released, with: [])).map { .release($0) }
     if members == 0, membership.reported?.members != 0 {
       membership.reported = (0, 0)

@@ -196,6 +196,15 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
     #expect(leader.assign(upTo: 1).count == 1 && leader.attempts == [3])
   }
 
+  @Test("A job that its worker is moving to the dead-letter queue stays with the worker, also if its edge reports again")
+  func rejected() {
+    leader.join(1)
+    #expect(leader.assign(upTo: 1) == [1: [1]])
+    leader.assignments.countFailure(of: [Offset(1)], from: nil, at: leader.now)
+    leader.attach(1)
+    #expect(leader.join(1, leases: [lease(1, attempt: 1)]).lost == [])
+  }
+
   // MARK: Edges
 
   @Test("Edges take turns, in proportion to the number of their members")
