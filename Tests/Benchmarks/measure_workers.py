@@ -121,7 +121,9 @@ def measure_nats(jobs, rounds, confirms):
     programs, port = tools.installed("nats", *NATS) / "bin", free_port()
     with tempfile.TemporaryDirectory() as folder:
         settings = pathlib.Path(folder, "nats.conf")
-        settings.write_text(f'listen: "127.0.0.1:{port}"\njetstream {{ store_dir: "{folder}", sync_interval: always }}\n')
+        settings.write_text(
+            f'listen: "127.0.0.1:{port}"\njetstream {{ store_dir: "{folder}", sync_interval: always }}\n'
+        )
         with subprocess.Popen([programs / "nats-server", "-c", settings], stderr=subprocess.DEVNULL) as server:
             try:
                 until(is_listening, 30, "nats-server to listen")

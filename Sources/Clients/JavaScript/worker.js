@@ -18,6 +18,7 @@ const HEALTHY_STREAM = 10_000; // after which the end of a stream no longer adds
 const LEAVE_WITHIN = 5_000; // after which a worker that stops just closes its stream
 const LEAVE_AGAIN = 250; // The request can arrive before the worker has joined.
 const RECONNECT_WITHIN = 250; // while the worker has jobs. The group may keep them for only 2 s
+const URGENT_ATTEMPTS = 16; // They cover these 2 s. After them, the worker backs off
 const ACK_PATIENCE = 250; // for which acknowledgements wait for the answer to earlier ones, whose node may hang
 const CANCEL_WITHIN = 1_000; // after which a handler whose signal is aborted counts as stuck
 const LONGEST_TIMER = 2 ** 31 - 1; // `setTimeout` fires immediately for more
@@ -125,7 +126,8 @@ export class GroupWorker {
       if (hasJoined) this.#extendAll();
       if (Date.now() - began > HEALTHY_STREAM) failures = 0;
       const { first, longest } = RECONNECT_DELAYS;
-      const isUrgent = this.#held.size > 0 || (hasJoined && this.#streamLimit !== this.#places);
+      const isUrgent =
+        (this.#held.size > 0 && failures < URGENT_ATTEMPTS) || (hasJoined && this.#streamLimit !== this.#places);
       const backoff = isUrgent ? RECONNECT_WITHIN : Math.min(longest, first * 2 ** failures);
       await pause(advisedDelay ?? Math.random() * backoff, signal);
     }

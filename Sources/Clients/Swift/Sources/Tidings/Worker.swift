@@ -128,12 +128,14 @@ actor Worker {
 
   private func readStreams() async throws {
     var hasJoined = false
+    var failures = 0
     while !isStopping {
       let limit = places
       guard limit > 0 else {
         for await _ in placeChanges.stream { break }
         continue
       }
+      let began = ContinuousClock.now
       let delay = try await readStream(limit: limit, retriesForever: hasJoined)
       hasJoined = true
       membership = .outside
@@ -141,7 +143,13 @@ actor Worker {
       // This keeps the jobs if joining takes long. Without it, the group may keep them for only two seconds.
       extendAll()
       guard !isStopping, limit == places else { continue }
-      try await transport.pathWatch.pause(for: held.isEmpty ? delay : min(delay, Transport.delayAfterBreak))
+      failures = .now - began > Transport.longestBackoff ? 1 : failures + 1
+      if held.isEmpty, failures > 1 {
+        try await transport.backOff(
+          after: TidingsError(.unavailable, "The worker's stream has ended."), failures: failures)
+      } else {
+        try await transport.pathWatch.pause(for: held.isEmpty ? delay : min(delay, Transport.delayAfterBreak))
+      }
     }
   }
 

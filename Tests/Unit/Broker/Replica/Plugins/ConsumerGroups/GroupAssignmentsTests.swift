@@ -196,7 +196,8 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
     #expect(leader.assign(upTo: 1).count == 1 && leader.attempts == [3])
   }
 
-  @Test("A job that its worker is moving to the dead-letter queue stays with the worker, also if its edge reports again")
+  @Test(
+    "A job that its worker is moving to the dead-letter queue stays with the worker, also if its edge reports again")
   func rejected() {
     leader.join(1)
     #expect(leader.assign(upTo: 1) == [1: [1]])
