@@ -53,7 +53,9 @@ public struct LeaseRequest {
     let parts = text.utf8.split(separator: UInt8(ascii: ":"), maxSplits: 2, omittingEmptySubsequences: false).map {
       String(decoding: $0, as: UTF8.self)
     }
-    guard parts.count == 3, let position = try? Position(parsing: parts[0][...]), let attempt = Int(parts[1]),
+    // A larger offset cannot be sent to a broker, and would fail the request that all workers of this edge share.
+    guard parts.count == 3, let position = try? Position(parsing: parts[0][...]), position.offset <= .largestAssigned,
+      let attempt = Int(parts[1]),
       (1...GroupLimits.attempts + 1).contains(attempt), let topic = try? Topic(parts[2])
     else {
       throw Problem(

@@ -116,6 +116,7 @@ def test_websocket():
         socket.close()
 
 
+@pytest.mark.slow
 def test_jobs_that_wait_hold_up_no_others():
     """24,999 jobs wait for their retry, and the next one is delivered. At 25,000, the status names the group"""
 

@@ -243,9 +243,9 @@ import Testing
       post(ack, #"{"positions":[]}"#, bearer), request(Self.path + "&last=1", bearer),
       request(Self.path + "&ack=auto", bearer), request(Self.path + "&topic=orders/2", bearer),
       request("/v1/events?group=a/b&topic=orders/1", bearer), request(Self.path + "&holding=0.1:1:orders/2", bearer),
-      request(Self.path + "&holding=0.1", bearer),
+      request(Self.path + "&holding=0.1", bearer), request(Self.path + holding(.max), bearer),
     ]
-    #expect(try requests.map(fixture.status) == [401, 403, 403, 403, 400, 400, 400, 400, 400, 400, 400, 400])
+    #expect(try requests.map(fixture.status) == [401, 403, 403, 403, 400, 400, 400, 400, 400, 400, 400, 400, 400])
     #expect(harness.shards.flatMap { $0.drainGroupRequests() }.isEmpty)
     shard.refusal = .quotaExceeded
     #expect(try fixture.status(request(Self.path, bearer)) == 403)
