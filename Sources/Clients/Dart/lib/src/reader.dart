@@ -217,7 +217,7 @@ final class Reader {
     try {
       response = await _open(exchange, node);
       if (response.statusCode == HttpStatus.noContent) {
-        if (!rooms.closeKept()) _finish(null);
+        if (!rooms.closeKept(plan)) _finish(null);
         return;
       }
       await _relay(response, exchange);
@@ -373,6 +373,7 @@ final class Reader {
         rooms.refuse(refusals, plan, exchange.token);
         exchange.scope.check();
         rooms.accept(plan);
+        if (plan.isProbe) return exchange.interrupt();
         if (!plan.isForStartOnly) _acceptPresence();
       }
       // The cursor is only about the kept rooms.

@@ -94,7 +94,13 @@ final class Room {
 
 /// The rooms of one request. A room that the node refuses leaves the plan.
 final class Plan {
-  Plan._(this.kept, this.added, this._start, {required this.isForStartOnly});
+  Plan._(
+    this.kept,
+    this.added,
+    this._start, {
+    required this.isForStartOnly,
+    required this.isProbe,
+  });
 
   /// The rooms that continue at the cursor.
   final List<Room> kept;
@@ -104,6 +110,10 @@ final class Plan {
 
   /// The kept rooms cannot be read now, so the request only fetches a start.
   final bool isForStartOnly;
+
+  /// The request only learns which of some kept rooms the node refuses. Its
+  /// cursor would not cover the others.
+  final bool isProbe;
   final Map<String, Object> _start;
 
   Iterable<Room> get _rooms => kept.followedBy(added);
@@ -290,15 +300,25 @@ final class Rooms {
     );
     // The first request of kept rooms without a cursor is only for the cursor.
     final needsCursor = readsKept && kept.isNotEmpty && _cursor == null;
-    final start = needsCursor ? null : waiting.firstOrNull?._start;
-    final added = [...waiting.where((room) => room._start == start)];
-    if (!readsKept) kept.clear();
-    if (kept.isEmpty && added.isEmpty) return null;
-    return Plan._(kept, added, isForStartOnly: !readsKept, {
-      if (kept.isNotEmpty && _cursor != null) 'cursor': _cursor!,
+    final asked = readsKept ? _fewSuspects(kept) : <Room>[];
+    final isProbe = readsKept && asked.length < kept.length;
+    final start = needsCursor || isProbe ? null : waiting.firstOrNull?._start;
+    final added = _fewSuspects(waiting.where((room) => room._start == start));
+    if (asked.isEmpty && added.isEmpty) return null;
+    return Plan._(asked, added, isForStartOnly: !readsKept, isProbe: isProbe, {
+      if (asked.isNotEmpty && _cursor != null) 'cursor': _cursor!,
       if (_since case (final name, final value) when needsCursor) name: value,
       if (start != null && start != latestStart) start.$1: start.$2,
     });
+  }
+
+  List<Room> _fewSuspects(Iterable<Room> rooms) {
+    var suspects = 0;
+    return [
+      ...rooms.where(
+        (room) => !room._mayHaveBadGrant || ++suspects <= _maxBadGrants,
+      ),
+    ];
   }
 
   /// Sets the rooms without a grant aside, if that lets another room go on. A
@@ -338,7 +358,7 @@ final class Rooms {
         .._failures = 0
         .._failure = null;
     }
-    if (_cursor == null) return;
+    if (_cursor == null || plan.isProbe) return;
     for (final room in plan.kept) {
       room._confirm(_cursor);
     }
@@ -375,8 +395,8 @@ final class Rooms {
 
   /// All topics of the kept rooms are closed. Returns whether the subscription
   /// goes on.
-  bool closeKept() {
-    for (final room in _in(_Phase.kept)) {
+  bool closeKept(Plan plan) {
+    for (final room in plan.kept) {
       _rooms.remove(room.filter);
       room._confirm(_cursor);
     }
@@ -485,13 +505,10 @@ final class Rooms {
     await _transport.pause(_scope, delay, room._failure!);
     _isPausing = false;
     if (_scope.isCancelled) return;
-    final suspects = [...pausing.where((room) => room._mayHaveBadGrant)]
-      ..sort((a, b) => a._failures - b._failures);
-    for (final room in {...pausing}..removeAll(suspects.skip(_maxBadGrants))) {
+    for (final room in [...pausing]) {
       room._asking = _Asking.no;
     }
     fetchGrants();
-    await _pause();
   }
 
   /// The failure after which the reader pauses, or null while it does not.

@@ -80,11 +80,14 @@ final class Plan {
   let start: Room.Start?
   /// The kept rooms cannot be read now, so the request only fetches a start.
   let isForStartOnly: Bool
+  /// The request only learns which of some kept rooms the node refuses. Its cursor would not cover the others.
+  let isProbe: Bool
 
-  fileprivate init(kept: [Room], added: [Room], isForStartOnly: Bool) {
+  fileprivate init(kept: [Room], added: [Room], isForStartOnly: Bool, isProbe: Bool) {
     self.kept = kept
     self.added = added
     self.isForStartOnly = isForStartOnly
+    self.isProbe = isProbe
     start = added.first?.start
   }
 
@@ -101,6 +104,9 @@ struct Place: Sendable {
 /// others go on.
 struct Rooms {
   static let maxFilters = 1_024
+  /// If a request has more bad grants than this, the node does not say which they are. It answers 503 for all filters
+  /// that it does not serve.
+  static let maxBadGrants = 15
 
   /// In the order in which they came.
   private(set) var all: [Room] = []
@@ -147,9 +153,18 @@ struct Rooms {
     let kept = readsKept ? kept : []
     // The first request of kept rooms without a cursor is only for the cursor.
     let needsCursor = !kept.isEmpty && cursor == nil
-    let waiting = needsCursor ? [] : all.filter { $0.isUsable && $0.phase != .kept && (readsKept || !$0.isAside) }
-    let added = waiting.filter { $0.start == waiting[0].start }
-    return kept.isEmpty && added.isEmpty ? nil : Plan(kept: kept, added: added, isForStartOnly: !readsKept)
+    let asked = fewSuspects(among: kept)
+    let isProbe = asked.count < kept.count
+    let waiting =
+      needsCursor || isProbe ? [] : all.filter { $0.isUsable && $0.phase != .kept && (readsKept || !$0.isAside) }
+    let added = fewSuspects(among: waiting.filter { $0.start == waiting[0].start })
+    if asked.isEmpty, added.isEmpty { return nil }
+    return Plan(kept: asked, added: added, isForStartOnly: !readsKept, isProbe: isProbe)
+  }
+
+  private func fewSuspects(among rooms: [Room]) -> [Room] {
+    let later = Set(rooms.filter(\.mayHaveBadGrant).dropFirst(Self.maxBadGrants).map(\.filter))
+    return rooms.filter { !later.contains($0.filter) }
   }
 
   /// Whether a request should be replaced. One that fetches a start is not, only because further rooms are waiting.

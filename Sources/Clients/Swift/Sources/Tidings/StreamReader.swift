@@ -22,9 +22,6 @@ actor StreamReader {
 
   /// How long a reconnect waits for a grant, before it goes on without the room.
   static let maxGrantWait = Duration.seconds(1)
-  /// If a request has more bad grants than this, the node does not say which they are. It answers 503 for all filters
-  /// that it does not serve.
-  static let maxBadGrants = 15
 
   let connection = ConnectionReports()
   let transport: Transport
@@ -343,11 +340,8 @@ actor StreamReader {
     spawn { reader in
       try await reader.transport.backOff(after: failure, failures: failures)
       reader.isPausingForGrants = false
-      let pausing = reader.rooms.all.filter { $0.asking == .pausing }
-      let suspects = pausing.filter(\.mayHaveBadGrant).sorted { $0.failures < $1.failures }
-      for room in pausing.filter({ !$0.mayHaveBadGrant }) + suspects.prefix(Self.maxBadGrants) { room.asking = .no }
+      for room in reader.rooms.all where room.asking == .pausing { room.asking = .no }
       reader.fetchGrants()
-      reader.pauseForGrants()
     }
   }
 
