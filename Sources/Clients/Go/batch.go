@@ -122,7 +122,7 @@ func (p *publisher) fill(ctx context.Context, b *batch, hasToken bool) {
 		}
 		grant := noCredential
 		if hasToken {
-			grant = p.client.grantFor(ctx, t.name, b.proof.token.claims.writable)
+			grant = p.client.grantsFor(ctx, []string{t.name}, b.proof.token.claims.writable)[t.name]
 		}
 		if !grant.isDone() || grant.err != nil {
 			*ready = (*ready)[1:]
@@ -282,9 +282,8 @@ func (p *publisher) judgeRefusal(b *batch, m *outgoing, failure *Error) verdict 
 	case http.StatusBadRequest, http.StatusConflict, http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge:
 		m.uncertain = false // An earlier attempt has got the same response, or this one would be a duplicate.
 	}
-	isAboutAccess := failure.Status == http.StatusUnauthorized || failure.Status == http.StatusForbidden
 	used := proof{token: b.proof.token, grants: map[string]*credential{m.topic: b.proof.grants[m.topic]}}
-	if isAboutAccess && !m.renewed && p.client.renew(used) && !m.unstored {
+	if failure.isAboutAccess() && !m.renewed && p.client.renew(used) && !m.unstored {
 		m.renewed = true
 		return verdict{sendAgain, failure, Receipt{}}
 	}

@@ -134,6 +134,12 @@ func (c *connection) recoverFrom(ctx context.Context, s *stream, err error, hasP
 	}
 }
 
+func (c *connection) backOff(ctx context.Context, failure *Error) {
+	c.failures++
+	c.fail(failure)
+	c.client.pause(ctx, c.client.backoff(c.failures, 0), failure)
+}
+
 func (c *connection) fail(failure *Error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -27,7 +27,7 @@ const (
 // the token expires, and once after a refusal.
 //
 // If the function fails, or has not returned when ctx ends after 10 s, it is retried like a request. Return an error
-// that wraps [ErrAuthentication] to fail the request at once.
+// that wraps [ErrAuthentication] if the user is signed out: the client then asks only once more.
 type TokenFunc func(ctx context.Context) (string, error)
 
 // StaticToken returns a [TokenFunc] for a token that never changes.
@@ -98,11 +98,15 @@ func newGrantCache(life context.Context, grants GrantFunc) *credentialCache {
 
 // lookUp returns at once. If the credential is not done, the application is being asked for it.
 func (c *credentialCache) lookUp(ctx context.Context, topic string) *credential {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.lookUpLocked(ctx, topic)
+}
+
+func (c *credentialCache) lookUpLocked(ctx context.Context, topic string) *credential {
 	if c.fetch == nil {
 		return noCredential
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	entry, place := c.entries[topic], 0
 	switch {
 	case entry == nil:
@@ -222,9 +226,7 @@ func (c *Client) prove(ctx context.Context, topics []string) (proof, error) {
 	if err := c.tokens.await(ctx, p.token); err != nil {
 		return p, err
 	}
-	for _, topic := range topics {
-		p.grants[topic] = c.grantFor(ctx, topic, p.token.claims.readable)
-	}
+	p.grants = c.grantsFor(ctx, topics, p.token.claims.readable)
 	for _, grant := range p.grants {
 		if err := c.grants.await(ctx, grant); err != nil {
 			return p, err
@@ -233,12 +235,19 @@ func (c *Client) prove(ctx context.Context, topics []string) (proof, error) {
 	return p, nil
 }
 
-// grantFor returns at once. A filter with wildcards has no grant, and a topic that the token allows needs none.
-func (c *Client) grantFor(ctx context.Context, topic string, allowed []string) *credential {
-	if hasWildcard(topic) || slices.ContainsFunc(allowed, func(filter string) bool { return matches(filter, topic) }) {
-		return noCredential
+// grantsFor returns at once. No call of the application's function begins before it has all these topics. A filter with
+// wildcards has no grant, and a topic that the token allows needs none.
+func (c *Client) grantsFor(ctx context.Context, topics, allowed []string) map[string]*credential {
+	c.grants.mu.Lock()
+	defer c.grants.mu.Unlock()
+	grants := make(map[string]*credential, len(topics))
+	for _, topic := range topics {
+		grants[topic] = noCredential
+		if !hasWildcard(topic) && !slices.ContainsFunc(allowed, func(filter string) bool { return matches(filter, topic) }) {
+			grants[topic] = c.grants.lookUpLocked(ctx, topic)
+		}
 	}
-	return c.grants.lookUp(ctx, topic)
+	return grants
 }
 
 // renew discards credentials that a node has refused, and reports whether the next request can have others.

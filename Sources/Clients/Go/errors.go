@@ -91,6 +91,8 @@ func interrupted(ctx context.Context, last *Error) *Error {
 	return &failure
 }
 
+func (e *Error) isAboutAccess() bool { return e.Kind == ErrAuthentication || e.Kind == ErrForbidden }
+
 func notANode(node string) *Error {
 	return errorf(ErrAddress, "%s answers, but it is not a Tidings node. Check the address.", node)
 }

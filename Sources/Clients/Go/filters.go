@@ -7,7 +7,11 @@ import (
 	"time"
 )
 
-const maxFilters = 1024 // of one request
+const (
+	maxFilters = 1024 // of one request
+	// At 16 bad grants, a node stops checking, and refuses filters with 503 without saying which grants are bad.
+	maxSuspects = 15
+)
 
 type filterState int
 
@@ -34,6 +38,7 @@ type filter struct {
 
 	grant       *credential // the last one that the application has returned
 	isRenewed   bool        // A node has refused it once, and has not accepted it since.
+	unchecked   int         // how often a node has not checked its grant since then
 	failures    int
 	lastFailure *Error
 }
@@ -53,6 +58,18 @@ func namesOf(filters []*filter) []string {
 		names[i] = f.name
 	}
 	return names
+}
+
+// limitSuspects leaves so few filters with a grant that may be bad that a node checks them all. The first 503 only
+// renews a grant, which is enough if many have expired or were revoked together.
+func limitSuspects(filters []*filter) []*filter {
+	suspects := 0
+	return slices.DeleteFunc(filters, func(f *filter) bool {
+		if f.unchecked > 1 {
+			suspects++
+		}
+		return f.unchecked > 1 && suspects > maxSuspects
+	})
 }
 
 func anyMatches(filters []*filter, topic string) bool {
@@ -128,16 +145,14 @@ func (s *Subscription) fetchGrants(filters []*filter) {
 		s.receiveGrants(filters, nil, err)
 		return
 	}
-	grants, calls := map[*filter]*credential{}, map[chan struct{}][]*filter{}
+	filters = stillWaiting(filters)
+	grants, calls := s.client.grantsFor(s.running, namesOf(filters), p.token.claims.readable), map[chan struct{}][]*filter{}
 	for _, f := range filters {
-		if f.state == filterWaiting {
-			grants[f] = s.client.grantFor(s.running, f.name, p.token.claims.readable)
-			calls[grants[f].done] = append(calls[grants[f].done], f)
-		}
+		calls[grants[f.name].done] = append(calls[grants[f.name].done], f)
 	}
 	for _, filters := range calls {
 		s.client.spawn(func() {
-			err := s.client.grants.await(s.running, grants[filters[0]])
+			err := s.client.grants.await(s.running, grants[filters[0].name])
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.receiveGrants(filters, grants, err)
@@ -145,13 +160,17 @@ func (s *Subscription) fetchGrants(filters []*filter) {
 	}
 }
 
-func (s *Subscription) receiveGrants(filters []*filter, grants map[*filter]*credential, err error) {
-	filters = slices.DeleteFunc(slices.Clone(filters), func(f *filter) bool { return f.state != filterWaiting })
+func stillWaiting(filters []*filter) []*filter {
+	return slices.DeleteFunc(slices.Clone(filters), func(f *filter) bool { return f.state != filterWaiting })
+}
+
+func (s *Subscription) receiveGrants(filters []*filter, grants map[string]*credential, err error) {
+	filters = stillWaiting(filters)
 	switch {
 	case s.isEnded():
 	case err == nil:
 		for _, f := range filters {
-			f.state, f.grant, f.lastFailure = filterReady, grants[f], nil
+			f.state, f.grant, f.lastFailure = filterReady, grants[f.name], nil
 		}
 		s.reconsider()
 	case errors.Is(err, ErrUnavailable):
@@ -198,18 +217,23 @@ func (s *Subscription) applyRefusals(p *plan, refusals []refusal) (repeat error)
 		}
 		failure := r.asError()
 		grant, hadGrant := p.proof.grants[f.name]
-		isAboutAccess := failure.Kind == ErrAuthentication || failure.Kind == ErrForbidden
-		isTemporary := failure.Kind == ErrUnavailable || isAboutAccess && !hadGrant
-		if !isTemporary {
-			if !isAboutAccess || f.isRenewed || !s.client.renew(proof{p.proof.token, map[string]*credential{f.name: grant}}) {
-				lost = append(lost, func() { s.lose(f, failure) })
-				continue
-			}
+		used := proof{p.proof.token, map[string]*credential{f.name: grant}}
+		isTemporary := failure.Kind == ErrUnavailable || failure.isAboutAccess() && !hadGrant
+		switch {
+		case failure.Kind == ErrUnavailable && hadGrant:
+			s.client.renew(used)
+			f.isRenewed, f.grant, f.unchecked = true, nil, f.unchecked+1
+		case isTemporary:
+		case failure.isAboutAccess() && !f.isRenewed && s.client.renew(used):
 			f.isRenewed, f.grant = true, nil
+		default:
+			lost = append(lost, func() { s.lose(f, failure) })
+			continue
 		}
 		if f.state == filterKept {
 			// The filters of Subscribe begin together, and a refusal is the result of that call.
 			if s.cursor == "" || !isClosed(f.settled) && !isTemporary {
+				s.withdraw(f)
 				if repeat = cmp.Or(repeat, errReconnect); isTemporary {
 					repeat = failure
 				}
@@ -222,6 +246,9 @@ func (s *Subscription) applyRefusals(p *plan, refusals []refusal) (repeat error)
 		} else {
 			renewed = append(renewed, f)
 		}
+	}
+	if failure := (*Error)(nil); errors.As(repeat, &failure) && time.Since(s.began) > s.client.retryFor {
+		s.finish(s.client.giveUp(failure))
 	}
 	s.prepare(renewed, nil)
 	s.prepare(delayed, delay)

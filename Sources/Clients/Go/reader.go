@@ -1,6 +1,7 @@
 package tidings
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,7 @@ type plan struct {
 
 	kept, added []*filter
 	isAlone     bool // The inbox is full, so the kept filters are not in the request.
+	isProbe     bool // It has only some of the filters of Subscribe, to learn which of their grants are bad.
 	isOutdated  bool // The stream has a filter that the application has removed.
 
 	refusals   []refusal
@@ -34,6 +36,13 @@ type plan struct {
 }
 
 func (p *plan) has(f *filter) bool { return slices.Contains(p.kept, f) || slices.Contains(p.added, f) }
+
+// clearSuspicion notes that a node has accepted the filters that are left in the plan.
+func (p *plan) clearSuspicion() {
+	for _, f := range slices.Concat(p.kept, p.added) {
+		f.isRenewed, f.unchecked, f.failures, f.grant = false, 0, 0, p.proof.grants[f.name]
+	}
+}
 
 // withdraw takes a filter out of the present request. It expects the lock.
 func (s *Subscription) withdraw(f *filter) {
@@ -65,7 +74,7 @@ func (s *Subscription) nextAdded() []*filter {
 		return nil
 	}
 	start := ready[0].start
-	return slices.DeleteFunc(ready, func(f *filter) bool { return !f.start.equals(start) })
+	return limitSuspects(slices.DeleteFunc(ready, func(f *filter) bool { return !f.start.equals(start) }))
 }
 
 func isKept(f *filter) bool    { return f.state == filterKept }
@@ -108,6 +117,10 @@ func (s *Subscription) makePlan() *plan {
 		s.keep(p.added, "")
 		s.moveTo(p.added[0].start.cursor)
 		p.kept, p.added, s.allClosed = p.added, nil, false
+	}
+	if all := len(p.kept); s.cursor == "" {
+		p.kept = limitSuspects(p.kept)
+		p.isProbe = len(p.kept) < all
 	}
 	if len(p.added) == 0 && (len(p.kept) == 0 || s.allClosed) {
 		switch {
@@ -155,7 +168,9 @@ func (s *Subscription) follow(p *plan) {
 
 	stream, err := s.connection.open(p.ctx, p.query, r)
 	if stream == nil {
-		s.handleNoStream(p, err)
+		if failure := s.handleNoStream(p, err); failure != nil {
+			s.connection.backOff(p.ctx, failure)
+		}
 		return
 	}
 	if s.options.Consumer != "" {
@@ -185,9 +200,7 @@ func (s *Subscription) prove(ctx context.Context, p *plan) (result proof, err er
 	if result, err = s.client.prove(ctx, nil); err != nil {
 		return result, err
 	}
-	for _, name := range p.query.Topics {
-		result.grants[name] = s.client.grantFor(ctx, name, result.token.claims.readable)
-	}
+	result.grants = s.client.grantsFor(ctx, p.query.Topics, result.token.claims.readable)
 	ctx, cancel := context.WithTimeout(ctx, maxGrantWait)
 	defer cancel()
 	for _, grant := range result.grants {
@@ -211,13 +224,15 @@ func (s *Subscription) prove(ctx context.Context, p *plan) (result proof, err er
 	return p.proof, nil
 }
 
-// handleNoStream acts on a request that has failed for good, or has found all its topics closed.
-func (s *Subscription) handleNoStream(p *plan, err error) {
+// handleNoStream acts on a request that was refused, or has found all its topics closed. It returns a reason to back off.
+func (s *Subscription) handleNoStream(p *plan, err error) *Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	failure := new(Error)
 	switch {
 	case p.ctx.Err() != nil:
+	case err == nil && p.isProbe:
+		p.clearSuspicion()
 	case err == nil:
 		s.keep(p.kept, s.cursor)
 		if s.allClosed = true; !s.isOpenEnded && len(p.kept) == len(s.filters) {
@@ -225,7 +240,9 @@ func (s *Subscription) handleNoStream(p *plan, err error) {
 		}
 	case errors.As(err, &failure) && len(failure.refusals) > 0:
 		p.refusals = failure.refusals
-		_ = s.applyRefusals(p, p.refusals) // The next request follows anyway.
+		if errors.As(s.applyRefusals(p, p.refusals), &failure) {
+			return failure
+		}
 	case len(p.query.Added) > 0 && (failure.Kind == ErrLimit || failure.Kind == ErrInvalidRequest):
 		// The kept filters have worked without the added ones.
 		var returning []*filter
@@ -240,6 +257,7 @@ func (s *Subscription) handleNoStream(p *plan, err error) {
 	default:
 		s.finish(err)
 	}
+	return nil
 }
 
 // awaitRoom returns errReconnect if the application takes nothing from a full inbox, or waits for Add.
@@ -326,11 +344,10 @@ func (s *Subscription) handle(p *plan, e event) error {
 // accept is called at the first event after the refusals. It expects the lock, as do the functions below.
 func (s *Subscription) accept(p *plan) error {
 	p.isAccepted = true
-	if err := s.applyRefusals(p, p.refusals); err != nil {
-		return err
-	}
-	for _, f := range slices.Concat(p.kept, p.added) {
-		f.isRenewed, f.failures, f.grant = false, 0, p.proof.grants[f.name]
+	repeat := s.applyRefusals(p, p.refusals)
+	p.clearSuspicion()
+	if repeat != nil || p.isProbe {
+		return cmp.Or(repeat, errReconnect)
 	}
 	if s.cursor != "" {
 		s.keep(p.kept, s.cursor)

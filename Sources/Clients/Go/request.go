@@ -86,12 +86,12 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 		last = failure
 		left := c.retryFor - time.Since(began)
 
-		if len(failure.refusals) > 0 && failure.Kind != ErrUnavailable {
+		if len(failure.refusals) > 0 {
 			return failure // Each filter has its own reason.
 		}
 		switch failure.Kind {
 		case ErrAuthentication, ErrForbidden:
-			if renewed || failure.Status == 0 || !c.renew(proof) {
+			if renewed || !c.renew(proof) {
 				return failure
 			}
 			renewed = true // A new token may allow more.

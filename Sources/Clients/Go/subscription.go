@@ -75,6 +75,7 @@ type Subscription struct {
 	running    context.Context // also ends with the last stream, while the inbox may still have messages
 	stop       context.CancelFunc
 	stopped    chan struct{}
+	began      time.Time
 	changed    signal // wakes the goroutine that reads the streams
 
 	mu            sync.Mutex
@@ -104,7 +105,7 @@ func (c *Client) Subscribe(ctx context.Context, filters []string, options *Subsc
 	s := &Subscription{
 		client: c, options: o, inbox: newInbox(o.Start.cursor), connection: &connection{client: c, onChange: o.OnConnectionState},
 		stopped: make(chan struct{}), changed: make(signal, 1), cursor: o.Start.cursor, visibleCursor: o.Start.cursor,
-		isOpenEnded: len(filters) == 0,
+		isOpenEnded: len(filters) == 0, began: time.Now(),
 	}
 	s.life, s.end = c.lifeFrom(ctx)
 	s.running, s.stop = context.WithCancel(s.life)

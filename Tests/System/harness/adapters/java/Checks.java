@@ -216,7 +216,7 @@ public final class Checks {
     try (TidingsClient client = TidingsClient.builder(url).token(tokens).build()) {
       equal(failure(client.publish(topic, "")).getKind(), Kind.AUTHENTICATION);
       equal(failure(client.subscribe(topic, new Recorder()).started()).getKind(), Kind.AUTHENTICATION);
-      equal(calls.get(), 2);
+      equal(calls.get(), 4);
     }
   }
 

@@ -97,6 +97,11 @@ final class Connection {
     return isCurrent;
   }
 
+  /** Waits after a request that a node has refused for the moment. */
+  void backOff(TidingsException failure) {
+    streams.backOffAfter(failure);
+  }
+
   void expectEnd() {
     expectsEnd = true;
   }
@@ -188,27 +193,32 @@ final class Connection {
     if (stream == null) return;
     Proof known = presented;
     Runnable reconnect = task.wakeLater();
+    Task call = new Task();
+    transport.threads.start(call, () -> {
+      try {
+        // The stream can be dead without any sign of it.
+        if (!sendAlive(stream, isPing, known, call)) reconnect.run();
+      } catch (TidingsException e) {
+        Transport.LOG.log(Level.FINE, "A sign of life has failed.", e);
+      }
+    });
+  }
+
+  /** Returns false if no node knows the stream. */
+  private boolean sendAlive(String stream, boolean isPing, Proof known, Task call) {
     long deadline = Transport.now() + ALIVE_MILLIS;
-    transport
-        .submit(transport.threads::start,
-            call -> {
-              Proof renewed = transport.proveInTime(known.topics(), call);
-              List<String> grants = known.adopt(renewed);
-              if (!isPing && grants.isEmpty() && renewed.token == known.token) return null;
-              do {
-                List<String> part = grants.subList(0, Math.min(grants.size(), MAX_ALIVE_GRANTS));
-                JsonObject body = new JsonObject();
-                body.addProperty("stream", stream);
-                if (!part.isEmpty()) body.add("grants", Fields.array(part));
-                part.clear();
-                Query query = new Query(Query.Type.CALL, new ArrayList<>(), "alive").posting(body).acceptingNotFound();
-                // The stream can be dead without any sign of it.
-                if (transport.new Retries(call, deadline).send(() -> query, Response::code) == 404) reconnect.run();
-              } while (!grants.isEmpty());
-              return null;
-            })
-        .whenComplete((none, error) -> {
-          if (error != null) Transport.LOG.log(Level.FINE, "A sign of life has failed.", error);
-        });
+    Proof renewed = transport.proveInTime(known.topics(), call);
+    List<String> grants = known.adopt(renewed);
+    if (!isPing && grants.isEmpty() && renewed.token == known.token) return true;
+    do {
+      List<String> part = grants.subList(0, Math.min(grants.size(), MAX_ALIVE_GRANTS));
+      JsonObject body = new JsonObject();
+      body.addProperty("stream", stream);
+      if (!part.isEmpty()) body.add("grants", Fields.array(part));
+      part.clear();
+      Query query = new Query(Query.Type.CALL, new ArrayList<>(), "alive").posting(body).acceptingNotFound();
+      if (transport.new Retries(call, deadline).send(() -> query, Response::code) == 404) return false;
+    } while (!grants.isEmpty());
+    return true;
   }
 }

@@ -38,6 +38,8 @@ final class Feed {
     /** The inbox is full, so the kept filters are not in the request. */
     final boolean isAlone = isStalled;
     boolean addsFilters;
+    /** It has only some of the filters of subscribe, to learn which of their grants are bad. */
+    boolean isProbe;
     /** The stream has a filter that the application has removed. */
     boolean isOutdated;
     Proof proof;
@@ -170,6 +172,11 @@ final class Feed {
     lose(filter, transport.reasonToGiveUp(cause, Integer.MAX_VALUE, Transport.now()));
   }
 
+  /** The application no longer waits for a filter. One that has started meanwhile is removed too. */
+  synchronized void cancel(Filter filter) {
+    if (filter.state != State.GONE) leave(filter);
+  }
+
   /** Removes a filter at the application's request, with its messages in the inbox. The filter can be null. */
   synchronized void leave(Filter filter) {
     isOpenEnded = true;
@@ -258,8 +265,10 @@ final class Feed {
     // A request has only one start, and the filters of subscribe still need theirs.
     if (cursor == null && filters.any(Filter::isKept)) return Collections.emptyList();
     List<Filter> ready = filters.select(isStalled ? Filter::isAwaited : Filter::isReady);
-    return ready.isEmpty() ? ready
-                           : filters.select(each -> ready.contains(each) && each.start.isSameAs(ready.get(0).start));
+    if (ready.isEmpty()) return ready;
+    Start first = ready.get(0).start;
+    ready.removeIf(filter -> !filter.start.isSameAs(first));
+    return Filters.limitSuspects(ready);
   }
 
   /** The stream of a consumer does not say when the consumer has its place. The response to a poll does. */
@@ -312,7 +321,8 @@ final class Feed {
         }
       });
     } catch (TidingsException e) {
-      handleFailure(e);
+      TidingsException repeat = handleFailure(e);
+      if (repeat != null && repeat.getKind() == Kind.UNAVAILABLE) connection.backOff(repeat);
     }
   }
 
@@ -323,7 +333,9 @@ final class Feed {
     if (isStalled) {
       connection.enter(ConnectionState.CATCHING_UP);
     } else if (filters.any(Filter::isKept)) {
-      plan.kept.addAll(filters.select(Filter::isKept));
+      List<Filter> kept = filters.select(Filter::isKept);
+      plan.kept.addAll(cursor == null ? Filters.limitSuspects(kept) : kept);
+      plan.isProbe = plan.kept.size() < kept.size();
     } else if (!plan.added.isEmpty() && plan.added.get(0).isSetAside()) {
       // Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
       keep(plan.added, null);
@@ -381,6 +393,8 @@ final class Feed {
   }
 
   private synchronized void closeTopics() {
+    filters.accept(plan.kept, plan.proof);
+    if (plan.isProbe) return;
     keep(plan.kept, cursor);
     areTopicsClosed = true;
     if (!isOpenEnded && plan.kept.size() == filters.size()) {
@@ -388,10 +402,10 @@ final class Feed {
     }
   }
 
-  private synchronized void handleFailure(TidingsException failure) {
-    if (!failure.refusals().isEmpty()) {
-      applyRefusals(failure.refusals());
-    } else if (plan.addsFilters && (failure.getKind() == Kind.LIMIT || failure.getKind() == Kind.INVALID_REQUEST)) {
+  /** Returns why the request must be repeated, or null. */
+  private synchronized TidingsException handleFailure(TidingsException failure) {
+    if (!failure.refusals().isEmpty()) return applyRefusals(failure.refusals());
+    if (plan.addsFilters && (failure.getKind() == Kind.LIMIT || failure.getKind() == Kind.INVALID_REQUEST)) {
       // The kept filters have worked without the added ones.
       List<Filter> returning = new ArrayList<>();
       for (Filter filter : new ArrayList<>(plan.added)) {
@@ -405,6 +419,7 @@ final class Feed {
     } else {
       finish(failure);
     }
+    return null;
   }
 
   /** Decides about each filter that a node has left out. Returns why the request must be repeated, or null. */
@@ -478,9 +493,9 @@ final class Feed {
   private boolean accept() {
     plan.isAccepted = true;
     TidingsException repeat = applyRefusals(plan.refusals);
-    if (repeat != null && repeat.getKind() == Kind.UNAVAILABLE) throw repeat;
-    if (repeat != null || endedWith != null) return false;
     filters.accept(plan.all(), plan.proof);
+    if (repeat != null && repeat.getKind() == Kind.UNAVAILABLE) throw repeat;
+    if (repeat != null || plan.isProbe || endedWith != null) return false;
     if (cursor != null) keep(plan.kept, cursor);
     reconsider();
     return true;

@@ -2,7 +2,6 @@ package tidings;
 
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.IdentityHashMap;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -28,6 +27,9 @@ final class Filters {
     BACK_OFF,
     NONE
   }
+
+  /** At 16 bad grants, a node stops checking, and refuses filters with 503 without saying which grants are bad. */
+  private static final int MAX_SUSPECTS = 15;
 
   private final Transport transport;
   private final Object lock;
@@ -83,97 +85,113 @@ final class Filters {
     }
     long delay = transport.backoffMillis(failure, failures);
     transport.threads.pool().execute(() -> transport.reportRetry(failure, delay));
-    transport.threads.schedule(delay, () -> {
-      synchronized (lock) {
-        fetchToken(waiting(filters));
+    later(delay, () -> fetchToken(waiting(filters)));
   }
-});
-}
 
-private void fetchToken(List<Filter> filters) {
-  if (filters.isEmpty()) return;
-  Credentials.Entry token = transport.token();
-  whenDone(token, filters, waiting -> fetchGrants(waiting, token));
-}
-
-/** The filters of each call of the application's function continue on their own. */
-private void fetchGrants(List<Filter> filters, Credentials.Entry token) {
-  Map<Filter, Credentials.Entry> grants = new IdentityHashMap<>();
-  Map<CompletableFuture<Void>, List<Filter>> calls = new LinkedHashMap<>();
-  for (Filter filter : filters) {
-    grants.put(filter, transport.grantFor(filter.name, token, false));
-    calls.computeIfAbsent(grants.get(filter).call, call -> new ArrayList<>()).add(filter);
+  private void fetchToken(List<Filter> filters) {
+    if (filters.isEmpty()) return;
+    Credentials.Entry token = transport.token();
+    whenDone(token, filters, waiting -> fetchGrants(waiting, token));
   }
-  for (List<Filter> asked : calls.values()) {
-    whenDone(grants.get(asked.get(0)), asked, waiting -> {
-      for (Filter filter : waiting) {
-        filter.state = State.READY;
-        filter.grant = grants.get(filter);
-        filter.lastFailure = null;
-      }
-      onReady.run();
-    });
-  }
-}
 
-private void whenDone(Credentials.Entry entry, List<Filter> filters, Consumer<List<Filter>> next) {
-    entry.call.thenRunAsync(() -> {
-      synchronized (lock) {
-        TidingsException failure = entry.failure();
-        List<Filter> waiting = waiting(filters);
-        if (waiting.isEmpty() || transport.threads.isClosed()) return;
-        if (failure == null) {
-    next.accept(waiting);
-        } else if (failure.getKind() == Kind.UNAVAILABLE) {
-    prepare(waiting, failure);
-        } else {
-    for (Filter filter : waiting) onLost.accept(filter, failure);
-        }
-}
-}, this::later);
-}
-
-/** One thread serves all filters, however many calls add them. */
-private void later(Runnable work) {
-  transport.threads.schedule(0, work);
-}
-
-private static List<Filter> waiting(List<Filter> filters) {
-  return filters.stream().filter(filter -> filter.state == State.WAITING).collect(Collectors.toList());
-}
-
-/**
- * Returns the grants that the application provides in time, or else the last ones while they are valid. The node
- * refuses a filter without one, unless a rule allows it.
- */
-Proof prove(Collection<Filter> filters, Task task) {
-  Proof fetched = transport.proveInTime(Filter.names(filters), task);
-  Proof proof = new Proof(fetched.token);
-  synchronized (lock) {
-    for (Filter filter : filters) {
-      filter.grant = fetched.grants.getOrDefault(filter.name, filter.grant);
-      if (filter.grant != null && !filter.grant.hasExpired()) proof.grants.put(filter.name, filter.grant);
+  /** The filters of each call of the application's function continue on their own. */
+  private void fetchGrants(List<Filter> filters, Credentials.Entry token) {
+    Map<String, Credentials.Entry> grants = transport.grantsFor(Filter.names(filters), token);
+    Map<CompletableFuture<Void>, List<Filter>> calls = new LinkedHashMap<>();
+    for (Filter filter : filters)
+      calls.computeIfAbsent(grants.get(filter.name).call, call -> new ArrayList<>()).add(filter);
+    for (List<Filter> asked : calls.values()) {
+      whenDone(grants.get(asked.get(0).name), asked, waiting -> makeReady(waiting, grants));
     }
   }
-  return proof;
-}
 
-Remedy judge(Filter filter, TidingsException refusal, Proof proof) {
-  if (refusal.getKind() == Kind.UNAVAILABLE) return Remedy.BACK_OFF;
-  if (!refusal.isRefusal()) return Remedy.NONE;
-  if (!proof.grants.containsKey(filter.name)) return Remedy.AWAIT_GRANT;
-  if (filter.isRenewed || !transport.renew(proof.forTopic(filter.name))) return Remedy.NONE;
-  filter.isRenewed = true;
-  filter.grant = null;
-  return Remedy.RENEW;
-}
-
-/** A node has not refused these filters. */
-void accept(Collection<Filter> filters, Proof proof) {
-  for (Filter filter : filters) {
-    filter.isRenewed = false;
-    filter.failures = 0;
-    filter.grant = proof.grants.get(filter.name);
+  private void makeReady(List<Filter> filters, Map<String, Credentials.Entry> grants) {
+    for (Filter filter : filters) {
+      filter.state = State.READY;
+      filter.grant = grants.get(filter.name);
+      filter.lastFailure = null;
+    }
+    onReady.run();
   }
-}
+
+  private void whenDone(Credentials.Entry entry, List<Filter> filters, Consumer<List<Filter>> next) {
+    entry.call.thenRun(() -> later(0, () -> proceed(entry.failure(), waiting(filters), next)));
+  }
+
+  private void proceed(TidingsException failure, List<Filter> filters, Consumer<List<Filter>> next) {
+    if (filters.isEmpty()) return;
+    if (failure == null) {
+      next.accept(filters);
+    } else if (failure.getKind() == Kind.UNAVAILABLE) {
+      prepare(filters, failure);
+    } else {
+      for (Filter filter : filters) onLost.accept(filter, failure);
+    }
+  }
+
+  /** Runs the work with the lock, unless the client is closed. One thread serves all filters. */
+  private void later(long millis, Runnable work) {
+    transport.threads.schedule(millis, () -> runLocked(work));
+  }
+
+  private void runLocked(Runnable work) {
+    synchronized (lock) {
+      if (!transport.threads.isClosed()) work.run();
+    }
+  }
+
+  private static List<Filter> waiting(List<Filter> filters) {
+    return filters.stream().filter(filter -> filter.state == State.WAITING).collect(Collectors.toList());
+  }
+
+  /**
+   * Returns the grants that the application provides in time, or else the last ones while they are valid. The node
+   * refuses a filter without one, unless a rule allows it.
+   */
+  Proof prove(Collection<Filter> filters, Task task) {
+    Proof fetched = transport.proveInTime(Filter.names(filters), task);
+    Proof proof = new Proof(fetched.token);
+    synchronized (lock) {
+      for (Filter filter : filters) {
+        filter.grant = fetched.grants.getOrDefault(filter.name, filter.grant);
+        if (filter.grant != null && !filter.grant.hasExpired()) proof.grants.put(filter.name, filter.grant);
+      }
+    }
+    return proof;
+  }
+
+  Remedy judge(Filter filter, TidingsException refusal, Proof proof) {
+    boolean isUnchecked = refusal.getKind() == Kind.UNAVAILABLE;
+    if (!isUnchecked && !refusal.isRefusal()) return Remedy.NONE;
+    if (!proof.grants.containsKey(filter.name)) return isUnchecked ? Remedy.BACK_OFF : Remedy.AWAIT_GRANT;
+    if (!isUnchecked && filter.isRenewed) return Remedy.NONE;
+    boolean canRenew = transport.renew(proof.forTopic(filter.name));
+    filter.isRenewed = true;
+    filter.grant = null;
+    if (isUnchecked) filter.unchecked++;
+    return isUnchecked ? Remedy.BACK_OFF : canRenew ? Remedy.RENEW : Remedy.NONE;
+  }
+
+  /**
+   * Leaves so few filters with a grant that may be bad that a node checks them all. The first 503 only renews a grant,
+   * which is enough if many have expired or were revoked together.
+   */
+  static List<Filter> limitSuspects(List<Filter> filters) {
+    List<Filter> chosen = new ArrayList<>();
+    int suspects = 0;
+    for (Filter filter : filters) {
+      if (filter.unchecked <= 1 || ++suspects <= MAX_SUSPECTS) chosen.add(filter);
+    }
+    return chosen;
+  }
+
+  /** A node has not refused these filters. */
+  void accept(Collection<Filter> filters, Proof proof) {
+    for (Filter filter : filters) {
+      filter.isRenewed = false;
+      filter.unchecked = 0;
+      filter.failures = 0;
+      filter.grant = proof.grants.get(filter.name);
+    }
+  }
 }

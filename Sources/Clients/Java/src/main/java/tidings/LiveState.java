@@ -275,43 +275,45 @@ public final class LiveState implements AutoCloseable {
     boolean isPresent = entry != null && entry.expiry > Transport.now();
     values.set(topic, isPresent ? entry : null);
     if (isPresent && entry.expiry != Transport.FOREVER) {
-      entry.timer = transport.threads.schedule(entry.expiry - Transport.now(), () -> {
-        synchronized (lock) {
-          if (!hasEnded && values.entries.get(topic) == entry) show(topic, null);
+      entry.timer = transport.threads.schedule(entry.expiry - Transport.now(), () -> expire(topic, entry));
     }
-  });
-}
-if (isPresent ? entry.message.isSameAs(old) : old == null) return;
-unreported.putIfAbsent(topic, old != null);
-if (!isPresent) unreported.remove(topic, false);
-dispatcher.signal();
-}
-
-private boolean callListener() {
-  Callback call = nextCall();
-  if (call != null) Dispatcher.invokeAndLog(call);
-  return call != null;
-}
-
-/** A loss of completeness is reported before the values, and its return after them. */
-private Callback nextCall() {
-  synchronized (lock) {
-    ConnectionState state = connection.takeChange();
-    if (state != null) return () -> listener.onConnectionState(state);
-    if (isReportedComplete != isComplete && (!isComplete || unreported.isEmpty())) {
-      boolean news = isReportedComplete = isComplete;
-      return () -> listener.onCompleteness(news);
-    }
-    if (!unreported.isEmpty()) {
-      Iterator<String> topics = unreported.keySet().iterator();
-      String topic = topics.next();
-      topics.remove();
-      Message value = values.get(topic);
-      return () -> listener.onChange(topic, value);
-    }
-    Throwable error = unreportedError;
-    unreportedError = null;
-    return error == null ? null : () -> listener.onError(error);
+    if (isPresent ? entry.message.isSameAs(old) : old == null) return;
+    unreported.putIfAbsent(topic, old != null);
+    if (!isPresent) unreported.remove(topic, false);
+    dispatcher.signal();
   }
-}
+
+  private void expire(String topic, Entry entry) {
+    synchronized (lock) {
+      if (!hasEnded && values.entries.get(topic) == entry) show(topic, null);
+    }
+  }
+
+  private boolean callListener() {
+    Callback call = nextCall();
+    if (call != null) Dispatcher.invokeAndLog(call);
+    return call != null;
+  }
+
+  /** A loss of completeness is reported before the values, and its return after them. */
+  private Callback nextCall() {
+    synchronized (lock) {
+      ConnectionState state = connection.takeChange();
+      if (state != null) return () -> listener.onConnectionState(state);
+      if (isReportedComplete != isComplete && (!isComplete || unreported.isEmpty())) {
+        boolean news = isReportedComplete = isComplete;
+        return () -> listener.onCompleteness(news);
+      }
+      if (!unreported.isEmpty()) {
+        Iterator<String> topics = unreported.keySet().iterator();
+        String topic = topics.next();
+        topics.remove();
+        Message value = values.get(topic);
+        return () -> listener.onChange(topic, value);
+      }
+      Throwable error = unreportedError;
+      unreportedError = null;
+      return error == null ? null : () -> listener.onError(error);
+    }
+  }
 }

@@ -320,9 +320,9 @@ final class Publisher {
   private Verdict refusal(Batch batch, Outgoing message, TidingsException failure) {
     // An earlier attempt has got the same response, or this one would be a duplicate.
     if (Arrays.asList(400, 409, 412, 413).contains(failure.status)) message.isUncertain = false;
-    boolean isAboutAccess = failure.status == 401 || failure.status == 403;
-    if (isAboutAccess && !message.isRenewed && transport.renew(batch.proof.forTopic(message.topic))
-        && message.isStored) {
+    boolean canRenew = failure.isRefusal() && !message.isRenewed
+        && (batch.proof == null || transport.renew(batch.proof.forTopic(message.topic)));
+    if (canRenew && message.isStored) {
       message.isRenewed = true;
       return new Verdict(Action.SEND_AGAIN, failure);
     }

@@ -139,7 +139,7 @@ final class Rooms {
     private Query query() {
       synchronized (Rooms.this) {
         List<Filter> all = filters.select(Filter::isKept);
-        all.addAll(filters.select(Filter::isReady));
+        all.addAll(Filters.limitSuspects(filters.select(Filter::isReady)));
         requested.clear();
         requested.addAll(all);
         refusals.clear();
@@ -172,6 +172,8 @@ final class Rooms {
 
     private void applyRefusals(List<TidingsException> all) {
       List<Filter> atOnce = new ArrayList<>();
+      List<Filter> later = new ArrayList<>();
+      TidingsException delay = null;
       for (TidingsException refusal : all) {
         Filter filter = filters.find(refusal.topics[0]);
         if (!requested.remove(filter)) continue;
@@ -179,12 +181,14 @@ final class Rooms {
         if (remedy == Remedy.NONE) {
           lose(filter, refusal);
         } else if (remedy == Remedy.BACK_OFF) {
-          filters.prepare(Collections.singletonList(filter), refusal);
+          later.add(filter);
+          delay = refusal;
         } else {
           atOnce.add(filter);
         }
       }
       filters.prepare(atOnce, null);
+      filters.prepare(later, delay);
     }
 
     @Override

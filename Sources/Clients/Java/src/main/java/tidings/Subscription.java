@@ -112,114 +112,113 @@ public final class Subscription implements AutoCloseable {
     try {
       Filter added = feed.add(requireNonNull(filter, "filter"), start);
       result.whenComplete((cursor, error) -> {
-        synchronized (feed) {
-          if (result.isCancelled() && !added.joined.isDone()) feed.leave(added);
+        if (result.isCancelled()) feed.cancel(added);
+      });
+      added.joined.whenCompleteAsync(
+          (cursor, error) -> settle(result, filter, cursor, error), transport.threads.pool());
+    } catch (TidingsException e) {
+      settle(result, filter, null, e);
     }
-  });
-  added.joined.whenCompleteAsync((cursor, error) -> settle(result, filter, cursor, error), transport.threads.pool());
-}
-catch (TidingsException e) {
-  settle(result, filter, null, e);
-}
-return result;
-}
-
-private static void settle(CompletableFuture<String> result, String filter, String cursor, Throwable error) {
-  if (error == null) {
-    result.complete(cursor);
-    return;
+    return result;
   }
-  // One dependent is the subscription's own.
-  if (!(error instanceof CancellationException) && result.getNumberOfDependents() <= 1) {
-    Transport.LOG.warning("Cannot add the filter '" + filter + "': " + error);
+
+  private static void settle(CompletableFuture<String> result, String filter, String cursor, Throwable error) {
+    if (error == null) {
+      result.complete(cursor);
+      return;
+    }
+    // One dependent is the subscription's own.
+    if (!(error instanceof CancellationException) && result.getNumberOfDependents() <= 1) {
+      Transport.LOG.warning("Cannot add the filter '" + filter + "': " + error);
+    }
+    result.completeExceptionally(error);
   }
-  result.completeExceptionally(error);
-}
 
-/**
- * Removes a filter at once, with its messages that the listener has not got yet. If the filter is still being added,
- * that future is cancelled. Without any filter, the subscription has no connection.
- *
- * @throws IllegalStateException for a consumer
- */
-public void remove(@NotNull String filter) {
-  if (consumer != null) throw new IllegalStateException("The filters of a consumer are fixed.");
-  synchronized (feed) {
-    feed.leave(feed.filters.find(filter));
-  }
-}
-
-/**
- * Acknowledges this message and all earlier ones, so that the consumer does not deliver them again.
- *
- * @throws IllegalStateException if the subscription has no {@linkplain SubscribeOptions#consumer consumer}
- */
-@NotNull
-public CompletableFuture<Void> acknowledge(@NotNull Message message) {
-  if (consumer == null) throw new IllegalStateException("Only a subscription with a consumer can acknowledge.");
-  if (message.getCursor() == null) return CompletableFuture.completedFuture(null);
-  JsonObject body = new JsonObject();
-  body.addProperty("cursor", message.getCursor());
-  Query query = new Query(Query.Type.CALL, Filter.names(feed.selectAll()), "consumers", consumer, "ack").posting(body);
-  return transport.call(query, response -> {
-    Transport.json(response).required("cursor");
-    return null;
-  });
-}
-
-/** Ends the subscription. A call of the listener that is running finishes, and no message follows. */
-@Override
-public void close() {
-  endNow(Transport.closed(), listener::onClosed);
-}
-
-private void endNow(Throwable reason, Callback call) {
-  synchronized (feed) {
-    feed.finish(reason);
-    feed.inbox.clear();
-    if (!isEnding) lastCall = call;
-    isEnding = true;
-  }
-  dispatcher.signal();
-}
-
-private void endAfterInbox(Callback call) {
-  synchronized (feed) {
-    if (lastCall == null) lastCall = call;
-  }
-  dispatcher.signal();
-}
-
-/** Makes the next call of the listener, and returns whether there was one. */
-private boolean callListener() {
-  ConnectionState state;
-  Inbox.Item item;
-  Callback last = null;
-  synchronized (feed) {
-    if (hasEnded) return false;
-    if (transport.threads.isClosed() && !isEnding) close();
-    state = feed.connection.takeChange();
-    item = state == null ? feed.inbox.take() : null;
-    if (item != null) feed.noteRoom();
-    if (state == null && item == null) {
-      last = lastCall;
-      hasEnded = last != null;
-      if (last == null) return false;
+  /**
+   * Removes a filter at once, with its messages that the listener has not got yet. If the filter is still being added,
+   * that future is cancelled. Without any filter, the subscription has no connection.
+   *
+   * @throws IllegalStateException for a consumer
+   */
+  public void remove(@NotNull String filter) {
+    if (consumer != null) throw new IllegalStateException("The filters of a consumer are fixed.");
+    synchronized (feed) {
+      feed.leave(feed.filters.find(filter));
     }
   }
-  if (last != null) {
-    Dispatcher.invokeAndLog(last);
+
+  /**
+   * Acknowledges this message and all earlier ones, so that the consumer does not deliver them again.
+   *
+   * @throws IllegalStateException if the subscription has no {@linkplain SubscribeOptions#consumer consumer}
+   */
+  @NotNull
+  public CompletableFuture<Void> acknowledge(@NotNull Message message) {
+    if (consumer == null) throw new IllegalStateException("Only a subscription with a consumer can acknowledge.");
+    if (message.getCursor() == null) return CompletableFuture.completedFuture(null);
+    JsonObject body = new JsonObject();
+    body.addProperty("cursor", message.getCursor());
+    Query query =
+        new Query(Query.Type.CALL, Filter.names(feed.selectAll()), "consumers", consumer, "ack").posting(body);
+    return transport.call(query, response -> {
+      Transport.json(response).required("cursor");
+      return null;
+    });
+  }
+
+  /** Ends the subscription. A call of the listener that is running finishes, and no message follows. */
+  @Override
+  public void close() {
+    endNow(Transport.closed(), listener::onClosed);
+  }
+
+  private void endNow(Throwable reason, Callback call) {
+    synchronized (feed) {
+      feed.finish(reason);
+      feed.inbox.clear();
+      if (!isEnding) lastCall = call;
+      isEnding = true;
+    }
+    dispatcher.signal();
+  }
+
+  private void endAfterInbox(Callback call) {
+    synchronized (feed) {
+      if (lastCall == null) lastCall = call;
+    }
+    dispatcher.signal();
+  }
+
+  /** Makes the next call of the listener, and returns whether there was one. */
+  private boolean callListener() {
+    ConnectionState state;
+    Inbox.Item item;
+    Callback last = null;
+    synchronized (feed) {
+      if (hasEnded) return false;
+      if (transport.threads.isClosed() && !isEnding) close();
+      state = feed.connection.takeChange();
+      item = state == null ? feed.inbox.take() : null;
+      if (item != null) feed.noteRoom();
+      if (state == null && item == null) {
+        last = lastCall;
+        hasEnded = last != null;
+        if (last == null) return false;
+      }
+    }
+    if (last != null) {
+      Dispatcher.invokeAndLog(last);
+      return true;
+    }
+    Throwable error =
+        Dispatcher.invoke(item == null ? () -> listener.onConnectionState(state) : () -> item.passTo(listener));
+    if (error != null) {
+      endNow(error, () -> listener.onError(error));
+    } else if (item != null) {
+      synchronized (feed) {
+        feed.inbox.confirm();
+      }
+    }
     return true;
   }
-  Throwable error =
-      Dispatcher.invoke(item == null ? () -> listener.onConnectionState(state) : () -> item.passTo(listener));
-  if (error != null) {
-    endNow(error, () -> listener.onError(error));
-  } else if (item != null) {
-    synchronized (feed) {
-      feed.inbox.confirm();
-    }
-  }
-  return true;
-}
 }

@@ -15,7 +15,9 @@ import java.time.Duration;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -116,7 +118,7 @@ final class Transport {
   /** Waits for the token, and for the grants to read those topics that the token does not allow. */
   Proof prove(Collection<String> topics, Task task) {
     Proof proof = new Proof(token().await(task));
-    for (String topic : topics) proof.grants.put(topic, grantFor(topic, proof.token, false));
+    proof.grants.putAll(grantsFor(topics, proof.token));
     for (Credentials.Entry grant : proof.grants.values()) grant.await(task);
     return proof;
   }
@@ -124,7 +126,7 @@ final class Transport {
   /** Like {@link #prove}, but leaves out the grants that fail or take too long. */
   Proof proveInTime(Collection<String> topics, Task task) {
     Proof proof = new Proof(token().await(task));
-    for (String topic : topics) proof.grants.put(topic, grantFor(topic, proof.token, false));
+    proof.grants.putAll(grantsFor(topics, proof.token));
     long deadline = now() + MAX_GRANT_WAIT_MILLIS;
     for (Credentials.Entry grant : proof.grants.values()) task.await(grant.call, deadline - now());
     proof.grants.values().removeIf(grant -> !grant.isUsable());
@@ -139,6 +141,15 @@ final class Transport {
   /** Returns at once, while the application may still be fetching the grant. */
   Credentials.Entry grantFor(String topic, Credentials.Entry token, boolean toPublish) {
     return token.claims.needsGrant(topic, toPublish) ? grants.lookUp(topic) : Credentials.NONE;
+  }
+
+  /** Like {@link #grantFor}, for reading. No call of the application's function begins before it has all the topics. */
+  Map<String, Credentials.Entry> grantsFor(Collection<String> topics, Credentials.Entry token) {
+    Map<String, Credentials.Entry> found = new LinkedHashMap<>();
+    synchronized (grants) {
+      for (String topic : topics) found.put(topic, grantFor(topic, token, false));
+    }
+    return found;
   }
 
   /** Discards credentials that a node has refused, and returns whether the next request can have others. */
@@ -199,9 +210,9 @@ final class Transport {
     /** Prepares the next attempt, or throws if there should be none. The proof is null if the application has none. */
     private void recover(TidingsException failure, Proof proof) {
       // Each filter has its own reason.
-      if (!failure.refusals().isEmpty() && failure.getKind() != Kind.UNAVAILABLE) throw failure;
+      if (!failure.refusals().isEmpty()) throw failure;
       if (failure.isRefusal()) {
-        if (proof == null || !mayRenew || !renew(proof)) throw failure;
+        if (!mayRenew || proof != null && !renew(proof)) throw failure;
         mayRenew = false;
         return;
       }
@@ -243,6 +254,11 @@ final class Transport {
       retries = new Retries(task, FOREVER);
       retries.onFailure = onFailure;
       return retries.send(queries, reader);
+    }
+
+    void backOffAfter(TidingsException failure) {
+      onFailure.accept(failure);
+      backOff(task, failure, ++failures, FOREVER);
     }
 
     void resetBackoff() {
