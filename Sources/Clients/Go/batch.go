@@ -37,7 +37,7 @@ func (p *publisher) startRequest() {
 	if p.retryRequests == maxRetryRequests {
 		failed = nil
 	}
-	if p.blocker != nil || p.requests == maxPublishRequests || fresh == nil && failed == nil {
+	if p.blocker != nil || p.isSigningIn || p.requests == maxPublishRequests || fresh == nil && failed == nil {
 		return
 	}
 	b, first := &batch{}, fresh
@@ -46,7 +46,7 @@ func (p *publisher) startRequest() {
 		p.retryRequests++
 	}
 	p.requests++
-	p.blocker = b
+	p.blocker, p.isSigningIn = b, true
 	stop := p.after(slowRequest, func() {
 		if p.blocker == b {
 			p.blocker = nil
@@ -78,7 +78,13 @@ func (p *publisher) send(ctx context.Context, b *batch) {
 	var err error
 	b.proof, err = c.prove(ctx, nil)
 	b.node = c.nodes[c.current.Load()]
-	p.update(func() { p.fill(ctx, b, err == nil) })
+	p.update(func() {
+		p.isSigningIn = false
+		// Another request may have been refused with this token meanwhile. Its messages must get a new one.
+		if err != nil || c.tokens.isCurrent(tokenKey, b.proof.token) {
+			p.fill(ctx, b, err == nil)
+		}
+	})
 
 	var answer struct{ Results []publishAnswer }
 	if err == nil && b.count > 0 {

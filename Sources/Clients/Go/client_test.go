@@ -284,6 +284,19 @@ func TestPublishWaitsForRoomInTheQueueAndPublishAsyncDoesNot(t *testing.T) {
 	}
 }
 
+func TestASlowTokenFunctionIsAskedOnceForEachAttempt(t *testing.T) {
+	var calls atomic.Int32
+	client := connect(t, Config{Token: func(context.Context) (string, error) {
+		calls.Add(1)
+		time.Sleep(3 * slowRequest) // The time in which further requests could start.
+		return "", ErrAuthentication
+	}})
+	_, err := client.Publish(t.Context(), t.Name(), nil, nil)
+	if expectError(t, err, ErrAuthentication); calls.Load() != 2 {
+		t.Errorf("the function was called %d times, want 2", calls.Load())
+	}
+}
+
 func TestAMessageThatSpoilsItsRequestFailsAlone(t *testing.T) {
 	queued := make(chan struct{})
 	strict := &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {

@@ -135,6 +135,13 @@ func (c *credentialCache) lookUpLocked(ctx context.Context, topic string) *crede
 	return c.entries[topic]
 }
 
+// isCurrent is false once a credential has been discarded or replaced.
+func (c *credentialCache) isCurrent(topic string, entry *credential) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return entry == noCredential || c.entries[topic] == entry
+}
+
 func (c *credentialCache) isFetching(topic string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

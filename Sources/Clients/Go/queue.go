@@ -97,6 +97,7 @@ type publisher struct {
 
 	requests, retryRequests int
 	blocker                 *batch // the newest request, until it is slow or any request ends
+	isSigningIn             bool   // A request waits for the token, and will take the topics that are ready then.
 	batchBytes              int    // below maxBatchBytes if a node has a lower limit
 	wrongNodes              map[string]bool
 

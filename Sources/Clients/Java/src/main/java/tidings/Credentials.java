@@ -112,6 +112,11 @@ final class Credentials {
     return refused != NONE;
   }
 
+  /** Returns false once an entry has been discarded or replaced. */
+  synchronized boolean isCurrent(String topic, Entry entry) {
+    return entry == NONE || entries.get(topic) == entry;
+  }
+
   private int nextPlace() {
     if (spread.isEmpty()) {
       for (int place = 1; place <= CALLS_AFTER_FAILURE; place++) spread.add(place);

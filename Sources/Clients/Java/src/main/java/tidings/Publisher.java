@@ -52,6 +52,8 @@ final class Publisher {
   private int retryRequests;
   /** The newest request, until it is slow or any request ends. */
   private Batch blocker;
+  /** A request waits for the token, and will take the topics that are ready then. */
+  private boolean isSigningIn;
   /** Shrinks if a node has a lower limit. */
   private long batchBytes = Batch.MAX_BATCH_BYTES;
   /** These call the application, which must not happen under the lock. */
@@ -165,12 +167,13 @@ final class Publisher {
 
   /** Sends at once if no request is under way. Otherwise, messages gather until one ends or is slow. */
   private void startRequest() {
-    if (blocker != null || requests == MAX_PUBLISH_REQUESTS) return;
+    if (blocker != null || isSigningIn || requests == MAX_PUBLISH_REQUESTS) return;
     TopicQueue first = firstReady(fresh);
     TopicQueue firstFailed = retryRequests == MAX_RETRY_REQUESTS ? null : firstReady(failed);
     if (first == null && firstFailed == null) return;
     Batch batch = new Batch(firstFailed != null && (first == null || firstFailed.hasWaitedLongerThan(first)));
     blocker = batch;
+    isSigningIn = true;
     requests++;
     if (batch.isRetry) retryRequests++;
     Future<?> timer = after(SLOW_REQUEST_MILLIS, () -> {
@@ -228,6 +231,9 @@ final class Publisher {
 
   /** Takes the ready topics in turn. */
   private void fill(Batch batch) {
+    isSigningIn = false;
+    // Another request may have been refused with this token meanwhile. Its messages must get a new one.
+    if (batch.proof != null && !transport.isCurrent(batch.proof.token)) return;
     Queue<TopicQueue> ready = batch.isRetry ? failed : fresh;
     for (TopicQueue topic = firstReady(ready); topic != null; topic = firstReady(ready)) {
       Outgoing front = topic.front();

@@ -138,6 +138,10 @@ final class Transport {
     return tokens.lookUp(Credentials.TOKEN);
   }
 
+  boolean isCurrent(Credentials.Entry token) {
+    return tokens.isCurrent(Credentials.TOKEN, token);
+  }
+
   /** Returns at once, while the application may still be fetching the grant. */
   Credentials.Entry grantFor(String topic, Credentials.Entry token, boolean toPublish) {
     return token.claims.needsGrant(topic, toPublish) ? grants.lookUp(topic) : Credentials.NONE;
