@@ -421,6 +421,8 @@ class RoomTests(clients_cluster.AdaptersTestCase):
     @needs("presence")
     def test_idle_presence(self):
         """An idle member of 100 rooms with 20 members each transfers at most 2 MB an hour, with tokens for ten minutes"""
+        # A long-poll gets no notices, so this last resort of browsers asks for its lists every 5 s.
+        self.libraries.pop("js-longpoll", None)
         node = self.enterContext(Node(*self.access, "--heartbeat", "3s"))
         self.add_balancers(node)
         rooms = [f"idle/{number}" for number in range(100)]
@@ -429,6 +431,11 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             query = json.dumps({"topics": ["idle/0"], "enter": rooms})
             headers = SSE | self.bearer(token("idle/#", user=f"other-{number}"))
             self.keep_present(node, headers, query)
+
+        def count_members():
+            return node.json("/v1/presence?topic=idle/99", self.bearer(token("idle/#")))["count"]
+
+        until(lambda: count_members() == 20 - len(self.libraries), PATIENCE, "the other members")
 
         def enter(library):
             def issue(_):
@@ -453,6 +460,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
                 each.result(PATIENCE)
 
         def wait_for_members(library):
+            until(lambda: count_members() == 20, PATIENCE, "the node to have all members")
             for room in rooms:
                 until(lambda: len(library.call("members", name=room)) == 20, PATIENCE, f"the members of {room}")
 
@@ -467,8 +475,10 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             time.sleep(7)  # Two more heartbeats are measured.
             heartbeats = (time.monotonic() - began) / 3
             # An hour has 144 heartbeats of 25 s, a new token for every 21 of them, and 300 bytes for each new grant.
-            self.assertLess(sum(sizes) / min(heartbeats, 21) * 144 + 100 * 300, 2_000_000)
-            self.assertEqual(node.json("/v1/presence?topic=idle/99", self.bearer(token("idle/#")))["count"], 20)
+            hourly = sum(sizes) / min(heartbeats, 21) * 144 + 100 * 300
+            print(f"{library.name}: {hourly:,.0f} bytes an hour")
+            self.assertLess(hourly, 2_000_000)
+            self.assertEqual(count_members(), 20)
 
         for step in (enter, wait_for_members, measure):
             self.each(step)

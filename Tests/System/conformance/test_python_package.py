@@ -48,7 +48,10 @@ class PackageTests(unittest.TestCase):
 
     def test_types(self):
         """Python: the library passes mypy --strict"""
-        self.run_module("mypy", "--strict", "--cache-dir", ROOT / ".build" / "mypy", "tidings")
+        # Debian's mypy 1.0 is older than typed keyword arguments (PEP 692).
+        self.run_module(
+            "mypy", "--strict", "--enable-incomplete-feature=Unpack", "--cache-dir", ROOT / ".build" / "mypy", "tidings"
+        )
 
     def test_no_import_cycle(self):
         """Python: no two modules import each other, not even for their types"""

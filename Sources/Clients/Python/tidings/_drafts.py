@@ -149,7 +149,7 @@ class Encoded:
         named = with_trace(draft.properties.named)
         copied = {name: list(value) if isinstance(value, list) else value for name, value in named.items()}
         self._properties = Properties(copied, draft.properties.response_topic, draft.properties.correlation_data)
-        event = {"topic": self.topic, **self._fields, **self._properties.fields()}
+        event: dict[str, object] = {"topic": self.topic, **self._fields, **self._properties.fields()}
         self._event = _to_json(event).encode()[:-1]
 
     def check(self) -> None:

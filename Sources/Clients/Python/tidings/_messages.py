@@ -92,6 +92,10 @@ class Page:
     """Whether that start is complete."""
     refusals: dict[str, TidingsError]
 
+    @property
+    def items(self) -> list[Message | Gap]:
+        return [self.gap, *self.messages] if self.gap else [*self.messages]
+
 
 class Snapshot:
     """The transactions that an application had seen when it selected `tidings.cursor()`. Subscriptions share polls, so each skips its own."""

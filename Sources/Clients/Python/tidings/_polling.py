@@ -106,7 +106,7 @@ class Poller:
 
         # Without a limit, the last messages come in one page, however large.
         limit = {"limit": EVENTS_PER_POLL} if parameters.get("last") is None else {}
-        body = {"topics": filters, "notify": ["live"], **limit, **parameters}
+        body: dict[str, object] = {"topics": filters, "notify": ["live"], **limit, **parameters}
         return await self.transport.retry(
             attempt,
             filters,

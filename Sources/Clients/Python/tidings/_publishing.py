@@ -327,7 +327,7 @@ class _Outbox:
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         # In the first caller's context, an instrumented httpx would give that caller's trace to the messages of all others.
-        return contextvars.Context().run(self._transport.spawn, work)
+        return contextvars.Context().run(lambda: self._transport.spawn(work))
 
     async def _send_all(self) -> None:
         while any(self._ready):

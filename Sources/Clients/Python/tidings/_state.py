@@ -226,8 +226,11 @@ class AsyncState(Mapping[str, Any]):
             "notify": ["live", "stale"],
             "limit": EVENTS_PER_POLL,
             "wait": wait,
-            **({"cursor": cursor} if cursor else {"retained": True}),
         }
+        if cursor:
+            query["cursor"] = cursor
+        else:
+            query["retained"] = True
         return await self._transport.request(
             "POST",
             "/v1/events",

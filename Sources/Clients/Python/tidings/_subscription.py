@@ -280,7 +280,7 @@ class AsyncSubscription:
         await self._poller.transport.run(self._has_changed.wait())
 
     async def _request(self, filters: list[str], parameters: Mapping[str, object], has_started: bool = True) -> Page:
-        options = {"newest": self._inbox.newest, "skipRefused": self._consumer is None, **parameters}
+        options: dict[str, object] = {"newest": self._inbox.newest, "skipRefused": self._consumer is None, **parameters}
         return await self._poller.request(list(filters), options, self._inbox.connection, has_started)
 
     def _receive(self, page: Page) -> None:
@@ -343,7 +343,7 @@ class AsyncSubscription:
             if changes == self._changes:
                 for aside in group.values():
                     aside.cursor, aside.is_far_behind = page.cursor, not (page.is_live or page.is_closed)
-                inbox.items.extend(self._unseen([*([page.gap] if page.gap else []), *page.messages]))
+                inbox.items.extend(self._unseen(page.items))
             return
         both = {"cursor": self._seen.add_to(inbox.end), "added": list(group), "addedCursor": first.cursor}
         page = await self._request([*inbox.filters, *group], both)
@@ -354,7 +354,7 @@ class AsyncSubscription:
         elif not page.has_started:
             self._receive(page)
         else:
-            items = [*([page.gap] if page.gap else []), *page.messages, *self._unseen(page.start)]
+            items = page.items + self._unseen(page.start)
             # These items have no common order, so only the last of them can move the cursor.
             cursors = [*[self.cursor] * (len(items) - 1), page.cursor]
             inbox.items.extend(dataclasses.replace(item, cursor=cursor) for item, cursor in zip(items, cursors))
