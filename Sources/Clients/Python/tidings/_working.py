@@ -244,7 +244,8 @@ class Worker:
             self._lose(lost["jobs"])
         if "attempt" not in event:
             return
-        job = Job(*_message_fields(decode_message(event, "")), attempt=event["attempt"])
+        fields: tuple[Any, ...] = (*_message_fields(decode_message(event, "")), event["attempt"])
+        job = Job(*fields)
         if job.type in NOT_JOBS:
             self._acknowledge(job)
         elif held := self._held.get(job.position):
