@@ -6,6 +6,8 @@ import os
 import re
 import signal
 
+import pytest
+
 from harness import tools
 from harness.browser import Browser, BrowserTestCase
 from harness.documents import Document
@@ -448,6 +450,7 @@ class ExampleTests(BrowserTestCase):
             example.run_command("tidings pub jobs 'picture 2'")
             until(lambda: len(example.published("results")) == 2, 25, "the last worker to do the next job")
 
+    @pytest.mark.slow
     def test_unseen_messages(self):
         """Unseen messages: a reader gets no push, and a silent phone and an absent user each get one that only they can decrypt"""
         python = tools.installed("pywebpush", "pywebpush==2.5.0", "httpx==0.29.0") / "bin" / "python"

@@ -1,5 +1,6 @@
 """Runs Schemathesis, which generates requests from the OpenAPI document. It is installed from PyPI into its own environment."""
 
+import functools
 import json
 import os
 import pathlib
@@ -40,8 +41,9 @@ def installed():
     return tools.installed("schemathesis", f"schemathesis=={VERSION}")
 
 
+@functools.cache
 def description():
-    """Returns the document as JSON, with the violations found in its examples."""
+    """Returns the document as JSON, with the violations found in its examples. All callers share the result."""
     command = [installed() / "bin" / "python", "-c", READ, str(DOCUMENT)]
     return json.loads(subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout)
 

@@ -47,7 +47,8 @@ def install(place, requirements):
     pip = ["/usr/bin/python3", "-m", "pip", "--python", place / "bin" / "python"]
     for command in (
         ["/usr/bin/python3", "-m", "venv", "--without-pip", place],
-        [*pip, "install", "--quiet", *requirements],
+        # Python compiles the few modules that a test imports. Compiling all of them would take longer than the test.
+        [*pip, "install", "--quiet", "--no-compile", *requirements],
     ):
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_WITHIN)

@@ -229,9 +229,7 @@ def test_broker_killed(tmp_path):
         with stream:
             return [json.loads(stream.message()[2])["text"] for _ in range(count)]
 
-    libraries = next(
-        tools.installed("frameworks", "--no-deps", "--no-compile", *REQUIREMENTS).glob("lib/*/site-packages")
-    )
+    libraries = next(tools.installed("frameworks", "--no-deps", *REQUIREMENTS).glob("lib/*/site-packages"))
     # With one shard, the broker that is killed leads the channels of all frameworks.
     cluster = Cluster(shards=1, options=("--event-loops", "1"))
     with contextlib.ExitStack() as stack:

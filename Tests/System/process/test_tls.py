@@ -300,6 +300,7 @@ class TLSTest(unittest.TestCase):
                     received.write(data)
                 self.assertIn(b"200 OK", client.read(65536))
 
+    @pytest.mark.slow
     def test_idle_memory(self):
         """An idle subscriber with TLS takes less than 24 KiB, so it keeps none of OpenSSL's buffers of 16 KiB"""
         with SecureNode(self.folder, "--event-loops", "1") as node:
