@@ -377,7 +377,7 @@ final class ModelShard {
 }
 
 extension PresenceRegistry {
-  var watchers: [Seat] { (0..<groups.count).map { groups[at: $0] }.filter { $0.mirror != nil }.flatMap(\.seats) }
+  var watchers: [Seat] { (0..<rows.count).map { rows[at: $0] }.filter { $0.mirror != nil }.flatMap(\.seats) }
 }
 
 extension Bytes {

@@ -225,7 +225,8 @@ struct PresenceTests {
       sending: request("/v1/events?enter=r&presence=r&notify=ping", eventStream, try fixture.bearer("ann")))
     var statuses: Set<Int?> = []
     for _ in 0..<4 {
-      harness.advance(by: harness.edge.settings.heartbeat + .milliseconds(200))
+      harness.advance(by: harness.edge.settings.heartbeat)
+      harness.advance(by: .milliseconds(200))
       for ping in client.events().filter({ $0.type == "tidings.ping" }).suffix(1) {
         statuses.insert(try fixture.status(post("/v1/alive", ping.data, try fixture.bearer(sender))))
       }
