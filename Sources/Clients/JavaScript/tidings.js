@@ -1463,7 +1463,9 @@ class Registry {
   }
 
   get isEmpty() {
-    return this.rooms.size === 0 && [...this.subscriptions].every(({ stays }) => stays.size === 0);
+    const isActive = ({ isClosed, isPending, branch, subscription }) =>
+      branch || isPending || !(isClosed || subscription.isPaused);
+    return this.rooms.size === 0 && ![...this.subscriptions].some(({ stays }) => [...stays.values()].some(isActive));
   }
 
   get idleState() {
@@ -4519,6 +4521,11 @@ export class Client {
   }
 
   subscribe(filters, handler, options = {}) {
+    if ("consumer" in options) {
+      throw new InvalidRequestError({
+        detail: "A subscription cannot be a consumer. Use 'consume' of tidings/server.",
+      });
+    }
     this.#open();
     const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
     if (options.signal?.aborted) subscription.lifetime.end();

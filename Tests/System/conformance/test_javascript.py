@@ -134,6 +134,31 @@ class ClientTests(JavaScriptTestCase):
         self.js.run("const now = Date.now; Date.now = () => now() + 10_000")
         self.expect("got", [True, False, True])
 
+    def test_several_addresses(self):
+        """JavaScript: subscriptions, publishes and reads change to the next address if no node is at the first"""
+        self.js.run(f"open(['http://127.0.0.1:{free_port()}', '{self.node.url}'])")
+        self.subscribe("addresses")
+        self.js.run(f"""
+          const addresses = ["http://127.0.0.1:{free_port()}", "{self.node.url}"];
+          await connect(addresses).set("addresses", "second");
+          globalThis.read = await connect(addresses).get("addresses");""")
+        self.expect("[got, read.value.data]", [["second"], "second"])
+
+    def test_value_as_event(self):
+        """JavaScript: `get` returns a value with the same data and fields as a subscription"""
+        self.js.run(f"open('{self.node.url}')")
+        pairs = self.js.run("""
+          const [{ client }] = clients;
+          const fields = { type: "geändert", properties: { "a b": ["1+1", "é"] }, responseTopic: "to/é", correlationData: "c d" };
+          const comparable = ({ time, retained, data, ...rest }) => ({ ...rest, data: data instanceof Uint8Array ? [...data] : data });
+          return Promise.all([{ cups: 2 }, "é", new Uint8Array([255, 0]), new Uint8Array([65])].map(async (data, index) => {
+            await client.set(`value/${index}`, data, fields);
+            const [event] = await client.history(`value/${index}`);
+            return [(await client.get(`value/${index}`)).value, event].map(comparable);
+          }));""")
+        for value, event in pairs:
+            self.assertEqual(value, event)
+
     def test_cursor_in_first_page(self):
         """JavaScript: a program that saves the cursor in its handler and stops there gets exactly the rest later"""
         texts = [str(number) for number in range(9)]

@@ -3,6 +3,7 @@
 import { Connection } from "./connection/connection.js";
 import { Grants, Token } from "./credentials.js";
 import { clearedType, decodeEvent } from "./encoding.js";
+import { InvalidRequestError } from "./errors.js";
 import { HTTP } from "./http.js";
 import { checkPlatform, originOf } from "./platform.js";
 import { Publisher } from "./publishing/publisher.js";
@@ -65,6 +66,11 @@ export class Client {
 
   /** @param {Public.SubscribeOptions} options */
   subscribe(filters, handler, options = {}) {
+    if ("consumer" in options) {
+      throw new InvalidRequestError({
+        detail: "A subscription cannot be a consumer. Use 'consume' of tidings/server.",
+      });
+    }
     this.#open();
     const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
     if (options.signal?.aborted) subscription.lifetime.end();

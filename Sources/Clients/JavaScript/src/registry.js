@@ -38,9 +38,11 @@ export class Registry {
     this.#listener = listener;
   }
 
-  /** Whether there is no filter and no room, not even one that waits. */
+  /** Whether nothing needs a connection, now or when the application has answered. */
   get isEmpty() {
-    return this.rooms.size === 0 && [...this.subscriptions].every(({ stays }) => stays.size === 0);
+    const isActive = ({ isClosed, isPending, branch, subscription }) =>
+      branch || isPending || !(isClosed || subscription.isPaused);
+    return this.rooms.size === 0 && ![...this.subscriptions].some(({ stays }) => [...stays.values()].some(isActive));
   }
 
   /**
