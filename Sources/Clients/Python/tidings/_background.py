@@ -13,6 +13,7 @@ T = TypeVar("T")
 
 # By process ID: a forked worker inherits the loop of its parent without its thread, and must neither use nor close it.
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
+_this_thread = threading.local()
 
 
 class ThreadForEachCall(concurrent.futures.ThreadPoolExecutor):
@@ -32,11 +33,15 @@ class ThreadForEachCall(concurrent.futures.ThreadPoolExecutor):
 
 
 def background_loop() -> asyncio.AbstractEventLoop:
+    def run() -> None:
+        _this_thread.runs_loop = True
+        loop.run_forever()
+
     if os.getpid() not in _loops:
         loop = asyncio.new_event_loop()
         loop.set_default_executor(ThreadForEachCall())
         if _loops.setdefault(os.getpid(), loop) is loop:
-            threading.Thread(target=loop.run_forever, name="tidings", daemon=True).start()
+            threading.Thread(target=run, name="tidings", daemon=True).start()
         else:
             loop.close()
     return _loops[os.getpid()]
@@ -44,6 +49,12 @@ def background_loop() -> asyncio.AbstractEventLoop:
 
 def block_on(coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine on the background loop, while the calling thread waits."""
+    if getattr(_this_thread, "runs_loop", False):
+        coroutine.close()
+        raise RuntimeError(
+            "A listener or a callback of a future cannot call the client, because it runs on the library's own thread. "
+            "Make the call from another thread."
+        )
     future = asyncio.run_coroutine_threadsafe(coroutine, background_loop())
     try:
         return future.result()

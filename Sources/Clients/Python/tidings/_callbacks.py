@@ -17,7 +17,7 @@ NETWORK_ERRORS = (OSError, httpx.HTTPError)  # A function that raises one of the
 T = TypeVar("T")
 
 
-class _DeadlineError(TimeoutError):
+class _NoAnswerError(TimeoutError):
     pass
 
 
@@ -72,12 +72,14 @@ async def within_deadline(name: str, result: Awaitable[T], seconds: float | None
     finally:
         task.cancel()
     if not task.done():
-        raise _DeadlineError(f"The {name} function has not returned within {seconds:g} s.")
+        raise _NoAnswerError(f"The {name} function has not returned within {seconds:g} s.")
+    if task.cancelled():  # This would look like a cancellation of the caller, and end its work without an error.
+        raise _NoAnswerError(f"The {name} function was cancelled.")
     return task.result()
 
 
 def failure_of(name: str, error: Exception) -> UnavailableError:
     """Returns what is reported before the function is called again."""
-    if isinstance(error, _DeadlineError):
+    if isinstance(error, _NoAnswerError):
         return UnavailableError(str(error))
     return UnavailableError(f"The {name} function has failed: {error!r}.")

@@ -231,7 +231,10 @@ class _Outbox:
                 f"The message was not sent, because an earlier message for '{topic.name}' has an unknown outcome. "
                 "Publish both again, in their order and with their keys."
             )
-            for behind in list(topic.calls):
+            waiting = [
+                each for each in self._waiting_for_room if self._keeps_order and each.message.topic == topic.name
+            ]
+            for behind in [*topic.calls, *waiting]:
                 self._abandon(behind, error if behind.uncertain_since else not_sent)
 
     # The topics
@@ -348,6 +351,10 @@ class _Outbox:
                 ready.clear()
                 self._handle_missing_credentials(topics, error)
                 continue
+            if (
+                self._transport.needs_new_token
+            ):  # It was refused meanwhile, and its messages have one more attempt only.
+                continue
             request = self._take_request(ready, token)
             if request.calls:
                 self._in_flight[is_retry] += 1
@@ -358,6 +365,9 @@ class _Outbox:
         request = _Request(self._transport.url, token)
         while ready:
             topic = ready[0]
+            # A future tells of its cancellation only in the next pass of the event loop.
+            for call in [each for each in topic.calls if each.result.cancelled()]:
+                self._forget_if_cancelled(call)
             self._give_up_if_key_is_forgotten(topic)
             if not topic.calls:
                 self._resume(ready.popleft())
@@ -388,8 +398,10 @@ class _Outbox:
         previous_key = None
         for call in topic.calls:
             message = call.message
+            if previous_key and not message.is_stored:
+                break  # A node would pass it on at once, while the stored message still waits for the disk.
             fits = request.size + message.size <= self._max_batch and len(request.lines) < MAX_BATCH_MESSAGES
-            line = message.line(previous_key if message.is_stored else None) if fits else b""
+            line = message.line(previous_key) if fits else b""
             if not line or request.size + len(line) > self._max_batch:
                 return calls if request.lines else [call]
             request.lines.append(line)
@@ -474,8 +486,10 @@ class _Outbox:
             return True
         has_grants = any(grant for topic in request.calls for grant in topic.grants.values())
         if isinstance(failure, ForbiddenError) and has_grants and len(request.calls) > 1:
-            for topic in request.calls:
+            for topic, calls in request.calls.items():
                 topic.travels_alone = True
+                if not calls[-1].message.is_stored:  # These get no second attempt, but the next ones need a new grant.
+                    self._transport.discard(None, topic.grants)
             return True
         return False
 

@@ -130,7 +130,8 @@ class AsyncSubscription:
         try:
             await asyncio.wait([adding])
         except asyncio.CancelledError:
-            self.remove(filter)
+            if not adding.cancelling():  # Otherwise it is removed already, and may have been added again.
+                self.remove(filter)
             raise
         if adding.cancelled():
             self._poller.transport.check_open()

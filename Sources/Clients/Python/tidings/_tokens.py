@@ -119,6 +119,10 @@ class TokenCache:
         self._token = ""
         self._renew_at = -math.inf
 
+    @property
+    def is_discarded(self) -> bool:
+        return self._renew_at == -math.inf
+
     async def get(self) -> str:
         """Requests that wait for a new token continue together, so that they can also share the call for their grants."""
         if time.time() >= self._renew_at:

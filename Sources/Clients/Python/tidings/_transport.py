@@ -260,6 +260,10 @@ class Transport:
         return self._grants is not None
 
     @property
+    def needs_new_token(self) -> bool:
+        return isinstance(self._token, TokenCache) and self._token.is_discarded
+
+    @property
     def wakes(self) -> int:
         """How often the machine has woken from a sleep."""
         return self._sleep_watch.wakes
