@@ -336,8 +336,10 @@ public final class GroupFeature: ShardFeature {
       record.withUnsafeBytes { shard.contents.isDeleted(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)) }
     }
     if groups[index].gap != nil, given.isEmpty, let edge = groups[index].edgeWithMembers { given.append((edge, [])) }
-    for (edge, deliveries) in given {
+    for (edge, items) in given {
       groups.lastServed = index
+      // The scans take turns, but a link accepts the records of a push only in the order of the log.
+      let deliveries = items.sorted { $0.job.offset < $1.job.offset }
       let repeats = deliveries.lazy.map(\.job).filter { $0.attempt > 1 }.map {
         RepeatedJob(JobAttempt($0.offset, $0.attempt), isSuspect: $0.isSuspect)
       }

@@ -185,6 +185,22 @@ extension Harness {
     #expect(harness.replica.state.groups[Harness.group]?.doneRanges == [])
   }
 
+  @Test("Retries and new messages that share a push are in the order of the log, as a link demands")
+  func orderOfPush() throws {
+    let harness = try Harness()
+    _ = harness.join(credit: 4)
+    harness.settleTurns()
+    harness.publish((1...8).map { Draft("a/x", "\($0)") })
+    harness.settleTurns()
+    let given = harness.removeAssigned()
+    let failed = given[..<2].map { Offset($0.offset) }
+    harness.share(.countFailure(failed))
+    harness.share(.release(failed))
+    _ = harness.acknowledge(Array(given[2...]))
+    harness.settleTurns()
+    #expect(harness.removeAssigned().map(\.payload) == ["1", "2", "5", "6"])
+  }
+
   @Test("The messages of a lost edge go to another one, and so do released messages")
   func reassigns() throws {
     let harness = try Harness()
