@@ -185,6 +185,23 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    def test_overlap_while_behind(self):
+        """A room that was added to a full buffer repeats nothing that an overlapping filter has delivered meanwhile"""
+
+        def check(library):
+            busy, room, other = (f"{library.topic}/{name}" for name in ("busy", "room", "other"))
+            subscription = library.connect(library.url).subscribe(f"{library.topic}/#", since=None)
+            self.store(self.node, [{"topic": busy, "data": text} for text in numbers(1_500)])
+            subscription.add(room).result(PATIENCE)
+            self.publish([room], "once")
+            self.assertEqual([item["text"] for item in subscription.take(1_501) if item["topic"] == room], ["once"])
+            # The room rejoins before a later filter starts, so a repeat would come before the next message.
+            subscription.add(other).result(PATIENCE)
+            self.publish([room], "next")
+            self.assertEqual([item["text"] for item in subscription.take(1)], ["next"])
+
+        self.each(check)
+
     def test_add_without_grant(self):
         """A room whose grant hangs or fails holds up neither the rooms that are there nor those that are added"""
 

@@ -431,6 +431,7 @@ final class Reader {
       );
     }
     final event = at(rooms.place.cursor);
+    if (event is TidingsMessage && exchange.plan.repeats(event.topic)) return;
     held.add((event: event, size: size));
     exchange.lastHeldAt = at;
     if (event is! TidingsMessage) return;

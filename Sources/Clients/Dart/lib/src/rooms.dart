@@ -50,6 +50,11 @@ final class Room {
 
   /// Where the room begins or continues, unless it is kept.
   Start _start;
+
+  /// The number of the room's own start, and that of the last start before the
+  /// cursor at which the room was set aside.
+  var _joinedAt = 0;
+  var _asideAt = 0;
   Credential? _grant;
 
   /// Whether [_grant] is an answer of the application that no node has refused.
@@ -76,8 +81,9 @@ final class Room {
 
   void _keep() => _phase = _Phase.kept;
 
-  void _setAside(String cursor) {
+  void _setAside(String cursor, int at) {
     _phase = _Phase.aside;
+    _asideAt = at;
     _start = ('addedCursor', cursor);
   }
 
@@ -123,6 +129,16 @@ final class Plan {
 
   /// The newest grants of the rooms.
   Iterable<Credential> get grants => _rooms.map((room) => room._grant).nonNulls;
+
+  /// Whether a kept room has delivered this topic for all the time for which the
+  /// added rooms were set aside. Their start would then repeat its messages.
+  bool repeats(String topic) => switch (added.firstOrNull) {
+    final returning? when returning._phase == _Phase.aside => kept.any(
+      (room) =>
+          room._joinedAt <= returning._asideAt && matches(room.filter, topic),
+    ),
+    _ => false,
+  };
 
   /// What the request must say about its filters.
   Map<String, Object> get parameters => {
@@ -170,6 +186,10 @@ final class Rooms {
   /// The place of the kept rooms in the log. Without it, they begin at [_since].
   String? _cursor;
   Start? _since;
+
+  /// Starts are numbered. These are the newest, and the last before [_cursor].
+  var _starts = 0;
+  var _cursorAt = 0;
   Place _place = (cursor: null, filters: const {});
   var _isSettingAside = false;
   var _isFetchScheduled = false;
@@ -328,13 +348,14 @@ final class Rooms {
     if (_cursor case final cursor?) {
       for (final room in _in(_Phase.kept).where((room) => !room._isUsable)) {
         room
-          .._setAside(cursor)
+          .._setAside(cursor, _cursorAt)
           .._confirm(cursor);
       }
     }
     final returning = [..._in(_Phase.aside).where((room) => room._isUsable)];
     if (returning.isNotEmpty && _in(_Phase.kept).isEmpty) {
       _cursor = returning.first._start.$2 as String;
+      _cursorAt = returning.first._asideAt;
     }
     for (final room in returning) {
       if (room._start.$2 == _cursor) room._keep();
@@ -381,11 +402,16 @@ final class Rooms {
   /// The start of the added rooms is complete. [deliverLast] gets the new
   /// [place] before anybody else.
   void start(Plan plan, String cursor, void Function(Place) deliverLast) {
+    _starts++;
     for (final room in plan.added) {
-      plan.isForStartOnly ? room._setAside(cursor) : room._keep();
+      if (room._phase == _Phase.joining) room._joinedAt = _starts;
+      plan.isForStartOnly ? room._setAside(cursor, _starts) : room._keep();
       room._confirm(cursor);
     }
-    if (!plan.isForStartOnly) _cursor = cursor;
+    if (!plan.isForStartOnly) {
+      _cursor = cursor;
+      _cursorAt = _starts;
+    }
     plan.kept.addAll(plan.added);
     plan.added.clear();
     _updatePlace();
@@ -461,7 +487,7 @@ final class Rooms {
       room._grant?.discard();
       room._hasAnswer = false;
       if (_cursor case final cursor? when room._phase == _Phase.kept) {
-        room._setAside(cursor);
+        room._setAside(cursor, _cursorAt);
       }
     }
     _retryOrLose(refused, token);

@@ -33,6 +33,9 @@ final class Room {
   /// The cursor after the room's start.
   let started = Promise<String?>()
   fileprivate(set) var phase: Phase
+  /// The number of the room's own start, and that of the last start before the cursor at which the room was set aside.
+  fileprivate var joinedAt = 0
+  fileprivate var asideAt = 0
   var access = Access.unknown
   var asking = Asking.no
   var hasRenewed = false
@@ -68,6 +71,11 @@ final class Room {
 
   fileprivate var isAside: Bool { if case .aside = phase { true } else { false } }
 
+  fileprivate func setAside(at cursor: String, afterStart number: Int) {
+    phase = .aside(cursor: cursor)
+    asideAt = number
+  }
+
   func confirm(_ cursor: String?) { started.resolve(.success(cursor)) }
 }
 
@@ -92,6 +100,13 @@ final class Plan {
   }
 
   var rooms: [Room] { kept + added }
+
+  /// Whether a kept room has delivered this topic for all the time for which the added rooms were set aside. Their start
+  /// would then repeat its messages.
+  func repeats(_ topic: Topic) -> Bool {
+    guard let returning = added.first, returning.isAside else { return false }
+    return kept.contains { $0.joinedAt <= returning.asideAt && $0.filter.matches(topic) }
+  }
 }
 
 /// A cursor, and the filters that it was made for.
@@ -117,6 +132,9 @@ struct Rooms {
   private(set) var place = Place()
   private var byFilter: [Topic: Room] = [:]
   private var isSettingAside = false
+  /// Starts are numbered. These are the newest, and the last before `cursor`.
+  private var starts = 0
+  private var cursorAt = 0
 
   init(cursor: String?) {
     self.cursor = cursor
@@ -181,7 +199,7 @@ struct Rooms {
     // Without a cursor, a room cannot be set aside. It stays in the plan, which is then outdated.
     guard let cursor else { return }
     plan.kept.removeAll { refused.contains($0.filter) }
-    for room in rooms where room.phase == .kept { room.phase = .aside(cursor: cursor) }
+    for room in rooms where room.phase == .kept { room.setAside(at: cursor, afterStart: cursorAt) }
     updatePlace()
   }
 
@@ -194,11 +212,13 @@ struct Rooms {
 
   /// The start of the added rooms is complete.
   mutating func finishStart(of plan: Plan, at next: String) {
+    starts += 1
     for room in plan.added {
-      room.phase = plan.isForStartOnly ? .aside(cursor: next) : .kept
+      if !room.isAside { room.joinedAt = starts }
+      if plan.isForStartOnly { room.setAside(at: next, afterStart: starts) } else { room.phase = .kept }
       room.confirm(next)
     }
-    if !plan.isForStartOnly { cursor = next }
+    if !plan.isForStartOnly { (cursor, cursorAt) = (next, starts) }
     plan.kept += plan.added
     plan.added = []
     updatePlace()
@@ -212,12 +232,14 @@ struct Rooms {
     guard all.contains(where: \.isUsable) else { return }
     if let cursor {
       for room in kept where !room.isUsable {
-        room.phase = .aside(cursor: cursor)
+        room.setAside(at: cursor, afterStart: cursorAt)
         room.confirm(cursor)
       }
     }
     let returning = all.filter { $0.isAside && $0.isUsable }
-    if kept.isEmpty, case .aside(let own) = returning.first?.phase { cursor = own }
+    if kept.isEmpty, let first = returning.first, case .aside(let own) = first.phase {
+      (cursor, cursorAt) = (own, first.asideAt)
+    }
     for room in returning where room.phase == cursor.map(Room.Phase.aside) { room.phase = .kept }
     updatePlace()
   }

@@ -283,6 +283,7 @@ extension StreamReader {
   }
 
   private func hold(_ item: Item, size: Int, in exchange: StreamExchange) {
+    if case .message(let message) = item, exchange.plan.repeats(Topic(message.topic)) { return }
     exchange.held?.append((item, size))
     guard case .message(let message) = item else { return }
     exchange.heldBytes += message.cost
