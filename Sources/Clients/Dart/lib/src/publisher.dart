@@ -259,13 +259,16 @@ final class Publisher {
           error.isAboutCredentials && _transport.credentials.canRenew;
       final messages = [...queue.waiting];
       queue.waiting.clear();
+      var hasUnknown = false;
       for (final message in messages) {
         if (isTemporary || renews && _mayRenew(message)) {
           queue.waiting.add(message);
         } else {
+          hasUnknown |= message.isUncertain;
           _fail(message, error);
         }
       }
+      if (hasUnknown) _failWaiting(queue, error);
       if (isTemporary) _expire(queue, error, ++queue.failures);
     }
     if (!isTemporary) return queues.forEach(_resume);
