@@ -193,8 +193,12 @@ func (s *Subscription) keep(filters []*filter, cursor string) {
 
 // setAside lets the other filters go on without this one, which can later continue at the cursor.
 func (s *Subscription) setAside(f *filter, cursor string) {
+	wasKept := isKept(f)
 	s.keep([]*filter{f}, cursor)
 	f.state, f.start, f.asideAt = filterReady, After(cursor), s.clock
+	if wasKept { // Its cursor is before the filters that have joined while the inbox was full.
+		f.asideAt = max(s.cursorAt, f.joinedAt)
+	}
 }
 
 // moveTo takes the cursor of the kept filters. While a filter is set aside, the application keeps seeing an older

@@ -116,6 +116,7 @@ func (s *Subscription) makePlan() *plan {
 		// Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
 		s.keep(p.added, "")
 		s.moveTo(p.added[0].start.cursor)
+		s.cursorAt = p.added[0].asideAt
 		p.kept, p.added, s.allClosed = p.added, nil, false
 	}
 	if all := len(p.kept); s.cursor == "" {
@@ -416,6 +417,7 @@ func (s *Subscription) completeAdded(p *plan, cursor string) {
 	} else {
 		s.keep(p.added, cursor)
 		s.moveTo(cursor)
+		s.cursorAt = s.clock
 	}
 	s.inbox.putAll(items, s.visibleCursor)
 	p.kept, p.added, p.held, p.isHolding = slices.Concat(p.kept, p.added), nil, nil, false

@@ -84,6 +84,7 @@ type Subscription struct {
 	cursor        string // of the kept filters, after the last event in the inbox
 	visibleCursor string
 	clock         int  // orders the joining and the setting aside of filters
+	cursorAt      int  // The filters that have joined until this time have their start at or before the cursor.
 	isOpenEnded   bool // The application adds and removes filters, so the subscription outlives them.
 	isStalled     bool // The inbox was full, and is not empty yet.
 	allClosed     bool

@@ -82,6 +82,8 @@ final class Feed {
   private String visibleCursor;
   /** Orders the joining and the setting aside of filters. */
   private int clock;
+  /** The filters that have joined until this time have their start at or before the cursor. */
+  private int cursorAt;
   /** The application adds and removes filters, so the subscription outlives them. */
   private boolean isOpenEnded;
   /** The inbox was full, and is not empty yet. */
@@ -234,10 +236,12 @@ final class Feed {
 
   /** Lets the other filters go on without this one, which can later continue at the cursor. */
   private void setAside(Filter filter, String at) {
+    boolean wasKept = filter.isKept();
     keep(Collections.singletonList(filter), at);
     filter.state = State.READY;
     filter.start = Start.after(at);
-    filter.asideAt = clock;
+    // The cursor of a kept filter is before the filters that have joined while the inbox was full.
+    filter.asideAt = wasKept ? Math.max(cursorAt, filter.joinedAt) : clock;
   }
 
   private void checkStarted() {
@@ -340,6 +344,7 @@ final class Feed {
       // Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
       keep(plan.added, null);
       moveTo(plan.added.get(0).start.value.getAsString());
+      cursorAt = plan.added.get(0).asideAt;
       plan.kept.addAll(plan.added);
       plan.added.clear();
       areTopicsClosed = false;
@@ -556,6 +561,7 @@ final class Feed {
       for (Filter filter : plan.added) filter.state = State.KEPT;
       deliver(null, next);
       keep(plan.added, next);
+      cursorAt = clock;
     }
     plan.kept.addAll(plan.added);
     plan.added.clear();
