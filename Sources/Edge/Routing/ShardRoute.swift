@@ -18,18 +18,27 @@ struct ShardRoute {
     case opening(Ticket)
   }
 
+  /// Whether `leader` has left requests unanswered, and has sent nothing else for this shard.
+  enum Silence {
+    case none
+    case since(Instant)
+    /// The router has also asked whether it still leads. A broker answers that at once, even if its disk is slow.
+    case asked(since: Instant)
+  }
+
   let shard: ShardID
   var epoch: Epoch
   /// Since when the router knows a split of the shard that the edge has not adopted. Nothing is sent meanwhile.
   var outdatedSince: Instant?
   /// The shard comes from a split, and no leader has answered yet.
   var isNewborn = false
-  var leader: NodeID? { didSet { if leader != oldValue { silentSince = nil } } }
+  var leader: NodeID? { didSet { if leader != oldValue { silence = .none } } }
   /// Until this time, the router waits for a connection to the known leader.
   var leaderReachableBy = Instant.zero
   var nextAttemptAt = Instant.zero
-  /// Since when `leader` has left requests unanswered, and has sent nothing else for this shard.
-  var silentSince: Instant?
+  var silence = Silence.none
+  /// A batch was returned, and no result has come since. The way may still be blocked, so only the oldest batch tries it.
+  var isTestingWay = false
   /// When the shard last sent results of publishes. While it does, the later batches are only waiting behind those.
   var lastResultAt = Instant.zero
   /// The brokers that have refused requests since the last success.
@@ -115,6 +124,7 @@ struct ShardRoute {
       return 0
     }
     publishes[last].takeBack(for: .overloaded)
+    isTestingWay = true
     var count = 1
     for index in 0..<last where publishes[index].sentTo == broker {
       guard publishes[index].attempt > returned.missingAfter, publishes[index].attempt < returned.attempt else {

@@ -7,7 +7,7 @@ extension ShardRouter {
     _ reply: ShardReply, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
     guard reply.shard.index < routes.count else { return earlyReplies.append((reply, broker)) }
-    if routes[reply.shard.index].leader == broker, !reply.isUndelivered { routes[reply.shard.index].silentSince = nil }
+    if routes[reply.shard.index].leader == broker, !reply.isUndelivered { routes[reply.shard.index].silence = .none }
     switch reply {
     case .push(let push), .unstored(let push):
       guard routes[push.shard.index].feedBroker == broker, routes[push.shard.index].feed == .current else { return }
@@ -96,7 +96,8 @@ extension ShardRouter {
     _ results: [PublishResult], _ index: Int, from broker: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
     // Batches may wait for the room that these results make.
-    if routes[index].publishes.bytes > settings.maximumHeldBytes { schedule(index) }
+    if routes[index].isTestingWay || routes[index].publishes.bytes > settings.maximumHeldBytes { schedule(index) }
+    routes[index].isTestingWay = false
     routes[index].lastResultAt = now
     let accepted = routes[index].publishes.dropAccepted(by: results)
     if accepted > 0, accepted == results.count {

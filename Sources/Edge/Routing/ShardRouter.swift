@@ -209,7 +209,7 @@ public struct ShardRouter: ~Copyable {
       if routes[index].outdatedSince == nil { flush(index, at: now, into: &output) }
       for send in first..<output.sends.count {
         output.sends[send].request.epoch = routes[index].epoch
-        if routes[index].silentSince == nil, output.sends[send].request.isAnswered { routes[index].silentSince = now }
+        if case .none = routes[index].silence, output.sends[send].request.isAnswered { routes[index].silence = .since(now) }
       }
       routes[index].isScheduled = false
     }
@@ -249,7 +249,7 @@ public struct ShardRouter: ~Copyable {
   private mutating func flushPublishes(
     _ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput
   ) {
-    var room = settings.maximumHeldBytes
+    var room = routes[index].isTestingWay ? 0 : settings.maximumHeldBytes
     var predecessor: UInt64 = 0
     for batch in routes[index].publishes.indices {
       room -= routes[index].publishes[batch].bytes
@@ -346,10 +346,17 @@ public struct ShardRouter: ~Copyable {
   /// The event loop with a broker's replica can hang while another one keeps its link alive. So the router asks another
   /// broker, which names the leader. If that is the silent broker, the router returns to it.
   private mutating func leaveSilentBroker(_ index: Int, at now: Instant, into output: inout RouterOutput) {
-    guard let since = routes[index].silentSince, now - since >= settings.brokerTimeout,
-      routes[index].outdatedSince == nil, let silent = routes[index].leader
-    else { return }
-    changeLeader(index, to: other(than: silent), into: &output)
+    guard let silent = routes[index].leader, brokers.contains(silent), routes[index].outdatedSince == nil else { return }
+    switch routes[index].silence {
+    case .since(let start) where now - start >= settings.linkTimeout:
+      routes[index].silence = .asked(since: start)
+      var question = ShardRequest(edge: address, ticket: .none, .unstored(Bytes()))
+      question.epoch = routes[index].epoch
+      output.sends.append(RoutedSend(to: silent, shard: ShardID(index), request: question))
+    case .asked(let start) where now - start >= settings.brokerTimeout:
+      changeLeader(index, to: other(than: silent), into: &output)
+    case .none, .since, .asked: break
+    }
   }
 }
 

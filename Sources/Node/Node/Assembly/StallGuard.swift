@@ -17,7 +17,7 @@ struct UndeliveredRequest {
 ///
 /// - Requests go back to their routers. A router's own limits would not be enough: when a request times out, the router
 ///   accepts the next one, while the old one still waits in the mailbox.
-/// - Messages between replicas are dropped, and Raft repeats them.
+/// - Messages between replicas are dropped, and Raft repeats them. So are questions to all nodes, which time out.
 /// - The end of a feed is sent instead of its pushes. The subscribers' event loop later reads the stored messages from
 ///   the log. Unstored ones are lost.
 struct StallGuard {
@@ -63,6 +63,7 @@ struct StallGuard {
         undelivered.append(UndeliveredRequest(request: request, shard: shard, broker: node))
       }
     case .broker(.message), .linkReceived(_, .replica), .linkReceived(_, .heartbeats): break
+    case .question, .routeQuestion, .linkReceived(_, .question): break
     default: return message
     }
     return nil

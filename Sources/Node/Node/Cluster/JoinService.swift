@@ -12,6 +12,7 @@ internal import Wire
 /// Takes a node with an empty data directory into a cluster: brokers form a new one together, or join one that exists.
 final class JoinService {
   private let peers: Peers
+  private var sharedUnrelated: ClusterID?
   /// nil on edges and standalone nodes.
   private var formation: ClusterFormation?
   /// An existing cluster, as one of its brokers described it.
@@ -79,8 +80,13 @@ final class JoinService {
     let unrelated = port.gossip?.unrelatedCluster
     guard unrelated != nil || port.leadsOnlyToRestoredCluster, port.gossip?.node.hasLostBrokers == true,
       !peers.isLinkedToBroker
-    else { return plan.sharedState.setUnrelatedCluster(nil) }
-    if let unrelated { plan.sharedState.setUnrelatedCluster(unrelated) } else { plan.sharedState.clusterWasReplaced() }
+    else { return share(unrelated: nil) }
+    if let unrelated { share(unrelated: unrelated) } else { plan.sharedState.clusterWasReplaced() }
+  }
+
+  /// This runs in every tick, and the shared state has a lock, so only a change is stored.
+  private func share(unrelated cluster: ClusterID?) {
+    if cluster != exchange(&sharedUnrelated, with: cluster) { plan.sharedState.setUnrelatedCluster(cluster) }
   }
 
   /// `tidings init` on one broker counts for all that see it.

@@ -227,10 +227,11 @@ struct RandomRouterTest: ~Copyable {
   private mutating func collect() {
     for send in fixture.removeSends() {
       let broker = Int(send.to.value) - 1
-      guard links[broker] != 0, case .publish(let batch) = send.request.operation else {
+      guard links[broker] != 0 else {
         problem = "sent to a broker without a link"
         return
       }
+      guard case .publish(let batch) = send.request.operation else { continue }
       inFlight.append(SentBatch(broker: broker, link: links[broker], batch: batch))
     }
     for reply in fixture.takeReplies() {

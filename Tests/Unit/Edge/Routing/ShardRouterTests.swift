@@ -125,14 +125,16 @@ import Testing
     _ = fixture.removeSends()
     fixture.receive(Self.a, .returned(ShardID(0), ReturnedBatch(attempt: 3, missingAfter: 1)))
     fixture.publish(5)
+    fixture.answer(Self.a, 1, .accepted(Offset(1), WallTime(milliseconds: 0)))
     fixture.advance(.milliseconds(50))
     #expect(fixture.sent(to: Self.a) == [[2], [3]])
     for attempt in [4, 3] as [UInt64] {
       fixture.receive(Self.a, .returned(ShardID(0), ReturnedBatch(attempt: attempt, missingAfter: 1)))
     }
+    fixture.answer(Self.a, 2, .accepted(Offset(2), WallTime(milliseconds: 0)))
     fixture.advance(.milliseconds(50))
     #expect(fixture.sent(to: Self.a) == [[2], [3], [4], [5]])
-    #expect(fixture.removeSends().map(\.request.attempt.predecessor) == [1, 5, 6, 7])
+    #expect(fixture.removeSends().map(\.request.attempt.predecessor) == [0, 5, 6, 7])
   }
 
   @Test("A publish that finds its link full until its timeout is refused as too much, and is certainly not stored")
@@ -181,7 +183,32 @@ import Testing
       fixture.advance(.seconds(1))
       fixture.answer(Self.a, number, .accepted(Offset(UInt64(number)), WallTime(milliseconds: 0)))
     }
-    #expect(fixture.removeSends().count == 6)
+    #expect(fixture.sent(to: Self.a) == (1...6).map { [$0] })
+  }
+
+  @Test("A leader whose disk is slow says that it still leads, and keeps its requests")
+  func slowDisk() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    fixture.publish(1)
+    fixture.flush()
+    for _ in 1...7 {
+      fixture.advance(.seconds(1))
+      for _ in fixture.flushUnstored() { fixture.receive(Self.a, .unstoredAnswer(ShardID(0), nil)) }
+      #expect(fixture.router.leader(of: ShardID(0)) == Self.a)
+    }
+  }
+
+  @Test("While batches come back, only the oldest one is sent again")
+  func blockedWay() throws {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    for number in 1...5 { fixture.publish(number) }
+    let counts = try (1...3).map { _ in
+      fixture.advance(.milliseconds(50))
+      let sends = fixture.removeSends()
+      for send in sends { fixture.receive(Self.a, try #require(send.request.undelivered(to: send.shard))) }
+      return sends.count
+    }
+    #expect(counts == [5, 1, 1])
   }
 
   @Test("If a leader hangs, its publishes go to the next leader as soon as that one announces itself")
@@ -504,7 +531,7 @@ import Testing
     fixture.publish(1)
     fixture.flush()
     fixture.advance(.seconds(4))
-    #expect(fixture.sent(to: Self.b) == [[1]])
+    #expect(fixture.sent(to: Self.a) == [[1], [1]])
     fixture.answer(Self.a, 1, .refused(refusal))
     #expect(fixture.outcomes(of: 1) == [.refused(.unknownOutcome)])
   }
