@@ -84,8 +84,8 @@ private struct ReplyHead: Coded {
     case .unstoredAnswer(_, let refusal): return c.kind(7, .unstoredAnswer(.blank, c.optional(refusal)))
     case .epochEnded(_, let end): return c.kind(8, .epochEnded(.blank, c.value(end)))
     case .returned(_, let batch):
-      let coded = ReturnedBatch(attempt: c.number(batch.attempt), missingAfter: c.number(batch.missingAfter))
-      return c.kind(9, .returned(.blank, coded))
+      return c.kind(
+        9, .returned(.blank, ReturnedBatch(attempt: c.number(batch.attempt), missingAfter: c.number(batch.missingAfter))))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
   }
