@@ -85,7 +85,8 @@ private struct ReplyHead: Coded {
     case .epochEnded(_, let end): return c.kind(8, .epochEnded(.blank, c.value(end)))
     case .returned(_, let batch):
       return c.kind(
-        9, .returned(.blank, ReturnedBatch(attempt: c.number(batch.attempt), missingAfter: c.number(batch.missingAfter))))
+        9,
+        .returned(.blank, ReturnedBatch(attempt: c.number(batch.attempt), missingAfter: c.number(batch.missingAfter))))
     case .published, .push, .unstored: preconditionFailure("the hot path has its own encoder")
     }
   }

@@ -209,7 +209,9 @@ public struct ShardRouter: ~Copyable {
       if routes[index].outdatedSince == nil { flush(index, at: now, into: &output) }
       for send in first..<output.sends.count {
         output.sends[send].request.epoch = routes[index].epoch
-        if case .none = routes[index].silence, output.sends[send].request.isAnswered { routes[index].silence = .since(now) }
+        if case .none = routes[index].silence, output.sends[send].request.isAnswered {
+          routes[index].silence = .since(now)
+        }
       }
       routes[index].isScheduled = false
     }
@@ -346,7 +348,9 @@ public struct ShardRouter: ~Copyable {
   /// The event loop with a broker's replica can hang while another one keeps its link alive. So the router asks another
   /// broker, which names the leader. If that is the silent broker, the router returns to it.
   private mutating func leaveSilentBroker(_ index: Int, at now: Instant, into output: inout RouterOutput) {
-    guard let silent = routes[index].leader, brokers.contains(silent), routes[index].outdatedSince == nil else { return }
+    guard let silent = routes[index].leader, brokers.contains(silent), routes[index].outdatedSince == nil else {
+      return
+    }
     switch routes[index].silence {
     case .since(let start) where now - start >= settings.linkTimeout:
       routes[index].silence = .asked(since: start)

@@ -78,7 +78,7 @@ enum OptionValue {
   static func rule(_ text: String, of name: String, hint: String) throws(UsageError) -> (filter: Filter, value: String)
   {
     guard let equals = text.lastIndex(of: "="), text.last != "=" else {
-      throw UsageError("\(name): '\(text)' has no age", hint: hint)
+      throw UsageError("\(name): '\(text)' must have the form FILTER=VALUE", hint: hint)
     }
     return (try filter(String(text[..<equals]), of: name, hint: hint), String(text[text.index(after: equals)...]))
   }

@@ -50,6 +50,8 @@ extension StreamRequest {
     write(request, to: topic) { [unowned self] outcome in
       // The response needs the stream's next offset. In a fork, that offset also says how many forks deep the stream
       // is, which only the status knows. A writer may lack the permission to read, so the node asks in its own name.
+      // If that fails, the client gets an error although its data is stored. As after a lost response, only a producer
+      // can then retry without appending twice.
       findStatusAsNode(of: topic) { [unowned self] status in finishAppend(headers, isClosingOnly, outcome, status) }
     }
   }
@@ -63,7 +65,8 @@ extension StreamRequest {
     case .accepted(let offset, _), .duplicate(let offset, _):
       // The record that only closes a stream is no message, so the stream ends before it.
       let position = isClosingOnly ? end : StreamPosition(part: status?.ownPart ?? 0, offset: offset)
-      // A producer gets 200 for new data and 204 for a retry, so that it can tell them apart.
+      // A producer gets 200 for new data and 204 for a retry, so that it can tell them apart. `duplicate` only
+      // means that the edge has sent this write twice. The producer's own retry arrives as `alreadyAppended`, below.
       respond(headers.producer == nil || isClosingOnly ? .noContent : .ok, type: nil) { buffer in
         buffer.append(nextOffset: position)
         if headers.closes { buffer.appendStreamClosed() }

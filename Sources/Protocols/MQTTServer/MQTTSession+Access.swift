@@ -76,7 +76,7 @@ extension MQTTSession {
     if case .publish(let ticket) = packet {
       completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, client)
     } else if let refusal {
-      // [MQTT-4.12.1-2].
+      // MQTT requires that the connection ends if a new authentication fails [MQTT-4.12.1-2].
       withChannel(client) { $0.end(.notAuthorized, refusal, at: edge.runningTime, into: &$1) }
     } else {
       withChannel(client) { $0.reauthenticated(into: &$1) }
@@ -108,6 +108,7 @@ extension MQTTSession {
       sharedSubscriptions[$0]?.filter
     }
     let lost = filters.filter { subscriptions[$0] != nil }.map(\.bytes) + groups
+    // The notice can exceed the client's maximum packet size. The client would then believe that it is still subscribed.
     guard send(.revoked(lost), client) else { return accessEnded(.revoked, client) }
     // Unlike after UNSUBSCRIBE, a group keeps its messages for other members.
     removeSubscriptions(lost, endsGroups: false, client)
@@ -131,6 +132,7 @@ extension MQTTSession {
 
   func throttleChecked(_ client: Client) {
     // The protocol sees the end of the connection only after the throttled input, so the wait needs its own limit.
+    // This runs once a second while the client is throttled, so `lingering` counts seconds.
     if client.peerHasShutDown { pending.lingering += 1 }
     guard pending.lingering <= Self.longestLingering else { return client.close() }
     if !client.isThrottled { resumeChannel(client) }

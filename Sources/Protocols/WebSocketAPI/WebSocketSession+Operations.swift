@@ -41,7 +41,8 @@ extension WebSocketSession {
       }
     }
     guard isShort(id, "id", client), isShort(reference, "ref", client) else { return }
-    // Subscriptions change one at a time.
+    // While a subscription is starting or catching up (`individual`), or its consumer is being looked up, further changes
+    // of subscriptions wait in order, for `runDeferred`. Other operations overtake them.
     if client.readingState == .individual || isFindingStart, operation == "subscribe" || operation == "unsubscribe" {
       guard pending.deferredOperations.count < WebSocketLimits.deferredOperations,
         pending.deferredBytes < WebSocketLimits.deferredBytes
@@ -140,6 +141,7 @@ extension WebSocketSession {
     guard isShort(reference, "ref", client) else { return }
     switch EventDraft.decode(head, 0..<head.byteCount, isLine: true) {
     case .failure(let problem):
+      edge.counters.publishErrors += 1
       sendError(client, OperationError(code: "bad-request", detail: problem.detail), reference: reference)
     case .success(var event):
       event.payload = Bytes(copying: bytes.extracting((lineEnd + 1)...))
@@ -167,7 +169,8 @@ extension WebSocketSession {
     let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }.flatMap(service.consumers.storable)
     let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(
       \.storedCursor?.name)
-    // The subscription keeps its consumer if the client continues with a token of another owner.
+    // A consumer is stored with its owner's prefix, and the client sends the bare name. A new token can change the owner
+    // while the subscription keeps its consumer. So compare without the stored prefix, instead of adding the current one.
     let bound = bindings.first { name == nil || Owner.unqualify(Bytes($0)).text == name }
     func refuse(_ code: StaticString, _ detail: String, as reason: RefusalReason = .invalid) {
       sendError(client, OperationError(code: code, detail: detail, refusal: reason), id: id, reference: reference)

@@ -147,7 +147,7 @@ struct ConfigurationTests {
       (["--unstored", "a,$tidings/#"], "--unstored: '$tidings/#' is reserved for the system"),
       (["--topic-retention", "a/#=1h:2h"], "--topic-retention has two ages"),
       (["--topic-retention", "a/#=1h,a/b=2h"], "--topic-retention: 'a/b' would never apply"),
-      (["--topic-retention", "runs/#"], "--topic-retention: 'runs/#' has no age"),
+      (["--topic-retention", "runs/#"], "--topic-retention: 'runs/#' must have the form FILTER=VALUE"),
       (["--topic-retention", "runs/#/x=1h"], "--topic-retention: 'runs/#/x' is not a topic filter"),
       (["--retention", "forever"], "--retention needs an age or a size"),
       (["--join", "a"], "--join: 'a' has no port"),

@@ -12,6 +12,8 @@
 
 extension Cursor: CustomStringConvertible {
   /// The length in bytes of the longest cursor. Its positions, its notes and its snapshot each need at most a third.
+  /// A shard can appear both packed and plain, and the longest plain position, `~65535.18446744073709551615`, has 27
+  /// bytes. The 48 are for the prefix and the names of the notes.
   public static let maximumLength = 48 + 3 * maximumPositions * (27 + widestPacked)
   /// A poll that ends among the current values appends this and the position of the last value to its cursor.
   public static let valuesNote = "~values:"
@@ -75,7 +77,8 @@ extension Cursor: CustomStringConvertible {
     for position in positions {
       let bits = UInt64.bitWidth - position.offset.next.value.leadingZeroBitCount
       widest = max(widest, (bits + 5) / 6)
-      // At least the length of `~SHARD.OFFSET`, so that the plain form is never the longer one.
+      // At least the length of `~SHARD.OFFSET`, so that the plain form is never the longer one. A bit needs less than
+      // 0.31 decimal digits. The 4 is for `~`, `.`, and rounding up both numbers. So `~3.1000` gets 4 + 12 × 31 / 100 = 7.
       plainLength += 4 + (bits + UInt16.bitWidth - position.shard.value.leadingZeroBitCount) * 31 / 100
     }
     let shards = positions[positions.count - 1].shard.index - positions[0].shard.index + 1
@@ -195,7 +198,9 @@ extension Cursor {
   }
 
   /// Release 0.6.0 wrote a note as several parts: `values~3.17`, or `known~3.60` with an optional checksum
-  /// `~due~0-81a2b3c4d~0.0`. Its `known` is dropped, which can only repeat a gap notice.
+  /// `~due~0-81a2b3c4d~0.0`. There, `0-8` precedes the eight digits, and `0.0` is no real position. The old `known` is
+  /// dropped, so a gap notice can repeat. Without a checksum, positions that a client has appended look like a part of the
+  /// note, and are dropped too. Messages can then repeat, but none is skipped.
   private static func translatingOldNotes(in parts: [Substring]) -> [Substring] {
     if parts.dropLast().last == "values", let position = parts.last {
       return Array(parts.dropLast(2)) + ["values:\(position)"]

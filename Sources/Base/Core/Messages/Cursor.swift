@@ -70,7 +70,8 @@ public struct Cursor: Hashable, Sendable {
   /// dropped.
   var storedKnown: [Position] { knownFilters == nil ? known : [] }
 
-  /// The last shard in which the cursor has advanced.
+  /// The highest shard with an offset above 0, or else shard 0. Shards are numbered in the order of their creation, so a
+  /// node whose map lacks this one must wait for that split before it uses the cursor.
   public var newestShard: ShardID { positions.last { $0.offset > .zero }?.shard ?? ShardID(0) }
 
   /// The cursor with only its cluster and positions.

@@ -9,7 +9,6 @@ public struct FilterTrie {
     /// The values of filters that end with `#` below this node.
     var multiLevelValues: [UInt32] = []
     var singleLevelChild: UInt32 = 0
-    var parent: UInt32 = 0
     var children = 0
   }
 
@@ -129,6 +128,8 @@ public struct FilterTrie {
       let key = exactFilters.withKey(at: index) { Array($0) }
       key.withUnsafeBytes { while remove(value, fromExact: $0) {} }
     }
+    // A node that becomes empty stays: unlinking it needs the text of its level, which the sweep lacks. A filter that
+    // returns uses it again, and all nodes are released with the last wildcard filter.
     for node in step(&sweep.nodes, of: nodes.count) {
       let before = nodes[node].values.count + nodes[node].multiLevelValues.count
       nodes[node].values.removeAll { $0 == value }
@@ -227,7 +228,6 @@ public struct FilterTrie {
       made = UInt32(nodes.count)
       nodes.append(Node())
     }
-    nodes[Int(made)].parent = node
     if FilterTrie.isSingleLevelWildcard(level) {
       nodes[Int(node)].singleLevelChild = made
     } else {

@@ -54,10 +54,13 @@ extension LogReader.ShardCursor {
       var part = Self(
         shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase, known: known)
       // Messages that were read but not delivered have topics of both halves. Each must be delivered by one half only.
+      // The page ends before the split, because the parent answers a later read only with the new map.
       part.heldPage = heldPage
       part.heldPage?.pieces.keep(half)
       part.values = values
       part.values?.keep(half)
+      // The replacement of a value that the start has left out can be in either half.
+      part.knownEnd = new.offset(of: half.shard, in: Cursor(cluster: .blank, positions: [Position(shard, knownEnd)]))
       return part
     }
   }

@@ -43,6 +43,8 @@ final class StartingStream: RequestProtocol {
   }
 
   func handle(_ event: SubscriptionEvent, _ client: Client) {
+    // The edge reports `outputBegins` before it writes anything, and that begins the response. So if `closed` is the first
+    // event, all topics are closed and nothing is left to send.
     if case .closed = event { return request.respond(.noContent) }
     begin()
     client.session.handle(event, client)
