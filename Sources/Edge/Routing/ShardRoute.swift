@@ -23,7 +23,7 @@ struct ShardRoute {
     case none
     case since(Instant)
     /// The router has also asked whether it still leads. A broker answers that at once, even if its disk is slow.
-    case asked(since: Instant)
+    case asked(at: Instant)
   }
 
   let shard: ShardID

@@ -353,11 +353,11 @@ public struct ShardRouter: ~Copyable {
     }
     switch routes[index].silence {
     case .since(let start) where now - start >= settings.linkTimeout:
-      routes[index].silence = .asked(since: start)
+      routes[index].silence = .asked(at: now)
       var question = ShardRequest(edge: address, ticket: .none, .unstored(Bytes()))
       question.epoch = routes[index].epoch
       output.sends.append(RoutedSend(to: silent, shard: ShardID(index), request: question))
-    case .asked(let start) where now - start >= settings.brokerTimeout:
+    case .asked(let time) where now + settings.linkTimeout >= time + settings.brokerTimeout:
       changeLeader(index, to: other(than: silent), into: &output)
     case .none, .since, .asked: break
     }

@@ -47,8 +47,10 @@ public final class Inflater {
     try inflateChunks(message, limit, isText, &text, &hasEnded)
     // If the last block was marked as final, there is no flush to complete.
     if !hasEnded {
+      let length = output.count
       try inflateChunks(Inflater.endOfFlush.bytes, limit, isText, &text, &hasEnded)
-      guard stream.isBetweenBlocks else { throw .compressionInvalid }
+      // In a truncated message, these four bytes can read as further symbols and the end of their block.
+      guard stream.isBetweenBlocks, output.count == length else { throw .compressionInvalid }
     }
     if isText, !text.isComplete { throw .textNotUTF8 }
   }

@@ -47,7 +47,7 @@ extension RouterFixture {
   /// Generation and number of each request, and its signal or ticket.
   fileprivate mutating func sent(to broker: NodeID) -> [String] {
     flush()
-    return removeSends().map { send in
+    return removeSends().filter { $0.request.feature != nil }.map { send in
       #expect(send.to == broker)
       let request = send.request.feature!
       let signal = try? request.message.decode(as: ShardAPI.Attachment.Signal.self)

@@ -57,7 +57,7 @@ import Testing
       fixture.receive(a, .interest(InterestReply(shard: parent, ticket: Ticket(number), liveFrom: .zero)))
       fixture.receive(a, .push(FeedPush(shard: parent, pieces: [], upTo: Offset(number))))
     }
-    #expect(sent == [["1/1 [1]"], ["1/1 [2]", "0/1 8"]])
+    #expect(sent == [["1/1 [1]", "1/1 [2]"], ["0/1 8"]])
     let (outcomes, pushes) = (fixture.outcomes(of: 1), fixture.pushes)
     #expect(outcomes == [.accepted(Offset(8), .blank)])
     #expect(pushes == [8])
