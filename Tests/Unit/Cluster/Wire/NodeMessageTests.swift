@@ -217,7 +217,7 @@ struct NodeMessageTests {
     let batch = try encoded(.request(ShardID(1 as UInt16), .publish(source.batch(2), from: EdgeLoopID(1))))
     let results = try encoded(.reply(edge: EdgeLoopID(1), .published(ShardID(1 as UInt16), [])))
     let beats = try encoded(.heartbeats([]))
-    for (whole, at) in [(batch, 16), (results, 13), (beats, 8)] {
+    for (whole, at) in [(batch, 31), (results, 13), (beats, 8)] {
       for (count, refusal) in [(UInt32.max, WireError.tooMany), (8000, .truncated)] {
         var bytes = whole
         withUnsafeBytes(of: count.littleEndian) { for place in 0..<4 { bytes[at + place] = $0[place] } }
