@@ -123,7 +123,7 @@ class AccessTests(BrowserTestCase):
                 page.until("asked > 1", 20)
                 if transport == "sse":
                     page.until(
-                        'performance.getEntriesByType("resource").some((each) => each.name.includes("?stream=") && each.responseStatus === 204)'
+                        'performance.getEntriesByType("resource").some((each) => each.name.endsWith("/v1/alive") && each.responseStatus === 204)'
                     )
                 page.until('client.status.state === "live"')
                 self.node.publish("orders/2", f"renewed {transport}", headers=writer)

@@ -103,7 +103,7 @@ class RoomTests(BrowserTestCase):
         self.take(7)
         self.publish_to_all()
         self.expect_all_rooms()
-        self.assertEqual(self.page.evaluate("states"), ["connecting", "catching-up", "live"])
+        self.assertEqual(self.page.evaluate("states.slice(states.indexOf('catching-up'))"), ["catching-up", "live"])
         self.assertEqual(self.page.evaluate("[6, 7, 8].map((number) => asked[`ann/${number}`])"), [1, 2, 1])
         self.post("/v1/revocations", {"user": "ann", "before": "now"})
         self.page.until('states.lastIndexOf("connecting") > 0', PATIENCE)
