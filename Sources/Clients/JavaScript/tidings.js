@@ -1138,6 +1138,13 @@ class Stay {
     this.#wait = null;
   }
 
+  beganAfter(cursor) {
+    const { cluster, places } = new Cursor(cursor);
+    return (
+      this.began?.cluster === cluster && [...places].some(([shard, offset]) => this.began.places.get(shard) > offset)
+    );
+  }
+
   hasPassed(cluster, [shard, offset]) {
     const reached = this.branch?.reader.cursor ?? this.stoppedAt;
     if (!this.began || reached?.cluster !== cluster) return false;
@@ -1442,7 +1449,7 @@ const refusalsWithoutPause = 2; // One is for new credentials, and the next is f
 class Registry {
   subscriptions = new Set();
   rooms = new Map();
-  dispatcher = new Dispatcher((reader) => this.#restart(this.#branches.get(reader)));
+  dispatcher = new Dispatcher((reader) => this.restart(this.#branches.get(reader)));
   #options;
   #http;
   #token;
@@ -1531,7 +1538,7 @@ class Registry {
     stay.endWait();
     stay.branch = null;
     if (branch?.remaining.length === 0) this.#dissolve(branch);
-    else if (branch) queueMicrotask(() => this.#restart(branch));
+    else if (branch) queueMicrotask(() => this.restart(branch));
     this.#listener.onChange();
   }
 
@@ -1577,7 +1584,7 @@ class Registry {
     return branch.dissolve();
   }
 
-  #restart(branch) {
+  restart(branch) {
     this.#start(this.#dissolve(branch));
   }
 
@@ -4361,8 +4368,10 @@ class Subscription {
   receiveGap(gap, branch) {
     const stays = branch.remaining.filter(({ filter }) => gap.topics?.includes(filter) ?? true);
     const cluster = gap.reason === "restored" && new Cursor(gap.to).cluster;
-    if (stays.every(({ firstCluster }) => firstCluster === cluster) || this.#wasShared(gap)) return;
-    callHandler(this.options.onGap, gap, this);
+    if (stays.every(({ firstCluster }) => firstCluster === cluster)) return;
+    if (branch.reader.isAtGap && stays.every((stay) => stay.beganAfter(gap.from)))
+      return this.#registry.restart(branch);
+    callHandler(this.options.onGap, { ...gap, topics: stays.map(({ filter }) => filter) }, this);
     if (this.options.load) this.#registry.reload(this);
   }
 

@@ -159,6 +159,25 @@ class ClientTests(JavaScriptTestCase):
         for value, event in pairs:
             self.assertEqual(value, event)
 
+    def test_room_added_offline(self):
+        """JavaScript: a room that is added offline gets no gap from before its start, and a gap names only its own filters"""
+        node = self.enterContext(Node("--shards", "1"))
+        self.js.run(f"open('{node.url}')")
+        self.each("record.gaps = []; client.subscribe('r/+', () => {})")
+        self.subscribe("r/1", "{ onGap: ({ topics }) => record.gaps.push(topics) }")
+        self.js.process.send_signal(signal.SIGSTOP)
+        try:
+            node.kill()
+            node.start()
+            for topic in ("r/1", "r/2"):
+                node.publish(topic, "unread")
+                self.assertEqual(node.request("DELETE", f"/v1/streams/{topic}")[0], 204)
+        finally:
+            self.js.process.send_signal(signal.SIGCONT)
+        self.each("await record.subscription.add('r/2', { last: 50 })")
+        node.publish("r/2", "new")
+        self.expect("[got, [...new Set(record.gaps.flat())]]", [["new"], ["r/1"]])
+
     def test_cursor_in_first_page(self):
         """JavaScript: a program that saves the cursor in its handler and stops there gets exactly the rest later"""
         texts = [str(number) for number in range(9)]

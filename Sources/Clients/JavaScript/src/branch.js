@@ -48,6 +48,14 @@ export class Stay {
     this.#wait = null;
   }
 
+  /** Whether its start lies after this cursor in some shard. */
+  beganAfter(cursor) {
+    const { cluster, places } = new Cursor(cursor);
+    return (
+      this.began?.cluster === cluster && [...places].some(([shard, offset]) => this.began.places.get(shard) > offset)
+    );
+  }
+
   /** Whether the message at this position was one of its live messages. */
   hasPassed(cluster, [shard, offset]) {
     const reached = this.branch?.reader.cursor ?? this.stoppedAt;

@@ -17,7 +17,7 @@ const refusalsWithoutPause = 2; // One is for new credentials, and the next is f
 export class Registry {
   subscriptions = new Set();
   rooms = new Map();
-  dispatcher = new Dispatcher((reader) => this.#restart(this.#branches.get(reader)));
+  dispatcher = new Dispatcher((reader) => this.restart(this.#branches.get(reader)));
   #options;
   #http;
   #token;
@@ -118,7 +118,7 @@ export class Registry {
     stay.endWait();
     stay.branch = null;
     if (branch?.remaining.length === 0) this.#dissolve(branch);
-    else if (branch) queueMicrotask(() => this.#restart(branch));
+    else if (branch) queueMicrotask(() => this.restart(branch));
     this.#listener.onChange();
   }
 
@@ -169,7 +169,7 @@ export class Registry {
     return branch.dissolve();
   }
 
-  #restart(branch) {
+  restart(branch) {
     this.#start(this.#dissolve(branch));
   }
 

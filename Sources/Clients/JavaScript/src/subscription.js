@@ -211,8 +211,11 @@ export class Subscription {
     const stays = branch.remaining.filter(({ filter }) => gap.topics?.includes(filter) ?? true);
     // A node cannot tell from a cursor that it has not made itself whether its reader has come after the restore.
     const cluster = gap.reason === "restored" && new Cursor(gap.to).cluster;
-    if (stays.every(({ firstCluster }) => firstCluster === cluster) || this.#wasShared(gap)) return;
-    callHandler(this.options.onGap, gap, this);
+    if (stays.every(({ firstCluster }) => firstCluster === cluster)) return;
+    // The gap may be one of a reader that is further behind on the same stream. A read from its own cursor decides.
+    if (branch.reader.isAtGap && stays.every((stay) => stay.beganAfter(gap.from)))
+      return this.#registry.restart(branch);
+    callHandler(this.options.onGap, { ...gap, topics: stays.map(({ filter }) => filter) }, this);
     if (this.options.load) this.#registry.reload(this);
   }
 
