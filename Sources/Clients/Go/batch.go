@@ -144,6 +144,9 @@ func (p *publisher) fill(ctx context.Context, b *batch, hasToken bool) {
 		previousKey := ""
 		for e := t.messages.Front(); e != nil && b.hasRoomFor(e.Value.(*outgoing), previousKey, p.batchBytes); e = e.Next() {
 			m := e.Value.(*outgoing)
+			if m.unstored && previousKey != "" {
+				break // A node would pass it on at once, while the stored message still waits for the disk.
+			}
 			b.write(m, previousKey)
 			m.inFlight, part.messages = true, append(part.messages, m)
 			if !m.unstored {
@@ -177,7 +180,7 @@ func (b *batch) write(m *outgoing, previousKey string) {
 	} else {
 		b.body = append(b.body, `,{`...)
 	}
-	if previousKey != "" && !m.unstored {
+	if previousKey != "" {
 		key, _ := encode(previousKey) // A string always has an encoding.
 		b.body = append(append(append(b.body, `"ifStored":`...), key...), ',')
 	}
@@ -249,6 +252,8 @@ func (p *publisher) settleFailure(b *batch, failure *Error) {
 		case hasBadMessage, hasBadGrant && (m.renewed || m.unstored):
 			m.alone = true
 			return verdict{action: sendAgain}
+		case failure.Status == http.StatusRequestEntityTooLarge:
+			m.uncertain = false // A message that is too large alone was too large in each earlier attempt.
 		}
 		return p.judgeRefusal(b, m, failure)
 	})
@@ -278,16 +283,16 @@ func (p *publisher) settleAnswers(b *batch, answers []publishAnswer) {
 		case failure.Status == http.StatusConflict:
 			failure.Kind = ErrTopicClosed
 		}
+		switch failure.Status {
+		case http.StatusBadRequest, http.StatusConflict, http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge:
+			m.uncertain = false // An earlier attempt has got the same response, or this one would be a duplicate.
+		}
 		return p.judgeRefusal(b, m, failure)
 	}))
 }
 
 // judgeRefusal gives a message one more attempt if new credentials may allow it.
 func (p *publisher) judgeRefusal(b *batch, m *outgoing, failure *Error) verdict {
-	switch failure.Status {
-	case http.StatusBadRequest, http.StatusConflict, http.StatusPreconditionFailed, http.StatusRequestEntityTooLarge:
-		m.uncertain = false // An earlier attempt has got the same response, or this one would be a duplicate.
-	}
 	used := proof{token: b.proof.token, grants: map[string]*credential{m.topic: b.proof.grants[m.topic]}}
 	if failure.isAboutAccess() && !m.renewed && p.client.renew(used) && !m.unstored {
 		m.renewed = true

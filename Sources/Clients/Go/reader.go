@@ -318,12 +318,8 @@ func (s *Subscription) handle(p *plan, e event) error {
 			return malformed(e, err)
 		}
 		s.completeAdded(p, notice.Cursor)
-	case p.isHolding && len(p.query.Added) > 0:
+	case p.isHolding && (len(p.query.Added) > 0 || e.id == ""):
 		return s.hold(p, it)
-	case p.isHolding && e.id == "":
-		if it != nil {
-			p.held = append(p.held, *it)
-		}
 	case p.isHolding:
 		if it != nil {
 			p.held = append(p.held, it.at(e.id))
@@ -368,7 +364,7 @@ func (s *Subscription) deliver(p *plan, it *item, cursor string) {
 	}
 }
 
-// hold keeps a part of the added filters' start. If that is too large, the filter with the most bytes fails.
+// hold keeps a part of a start. If that is too large, the filter with the most bytes fails.
 func (s *Subscription) hold(p *plan, it *item) error {
 	if it == nil {
 		return nil
@@ -380,8 +376,11 @@ func (s *Subscription) hold(p *plan, it *item) error {
 		return nil
 	}
 	var largest *filter
-	most := 0
-	for _, f := range p.added {
+	most, starting := 0, p.added
+	if len(p.query.Added) == 0 {
+		starting = p.kept
+	}
+	for _, f := range starting {
 		bytes := 0
 		for _, held := range p.held {
 			if held.message != nil && matches(f.name, held.message.Topic) {

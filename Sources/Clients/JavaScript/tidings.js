@@ -2224,12 +2224,25 @@ class Grants {
         return await this.load(this.missing(filters));
       } catch (error) {
         this.#listener.onWait(error);
-        this.#retryPause ??= pause(backoff(attempt)).then(() => {
-          this.#retryPause = null;
-        });
-        await this.#retryPause;
+        await this.#awaitRetry(backoff(attempt), signal);
       }
     }
+  }
+
+  async #awaitRetry(delay, signal) {
+    if (!this.#retryPause || this.#retryPause.scope.hasEnded) {
+      const scope = new Scope();
+      scope.after(delay, () => scope.end());
+      this.#retryPause = { scope, waiters: 0 };
+    }
+    const common = this.#retryPause;
+    common.waiters += 1;
+    const own = new Scope(signal);
+    const detach = onAbort(common.scope.signal, () => own.end());
+    await new Promise((resolve) => onAbort(own.signal, resolve));
+    detach();
+    common.waiters -= 1;
+    if (common.waiters === 0) common.scope.end();
   }
 
   async replace(filters, action) {
@@ -3392,9 +3405,10 @@ class TopicQueue {
     const lastStored = results.map(({ value }) => Boolean(value?.position) && !value.duplicate).lastIndexOf(true);
     const failed = [];
     for (const [index, message] of sent.entries()) {
-      const { value, error } = results[index];
+      const { value, error, isAboutRequest } = results[index];
       message.isInRequest = false;
       if (error && message.isStored) this.#noteUncertainty(message, error, sentAt);
+      if (!isAboutRequest && provesNotStored(error)) message.uncertainty = null;
       if (value) {
         this.#end(message, null, value);
       } else if (!message.isStored) {
@@ -3491,9 +3505,12 @@ function notSentError(topic) {
   );
 }
 
+function provesNotStored(error) {
+  return [InvalidRequestError, ConflictError, TopicClosedError].some((type) => error instanceof type);
+}
+
 function finalError({ uncertainty, key }, cause) {
-  const isAboutMessage = [InvalidRequestError, ConflictError, TopicClosedError].some((type) => cause instanceof type);
-  return copyOf(cause, { outcome: uncertainty && !isAboutMessage ? "unknown" : "refused", key });
+  return copyOf(cause, { outcome: uncertainty ? "unknown" : "refused", key });
 }
 
 // src/publishing/publisher.js
@@ -3780,7 +3797,8 @@ class Publisher {
       batch.grants.length > 0 &&
       batch.messages.size > 1 &&
       messages.some((message) => message.hasNewCredentials || !message.isStored);
-    if (!isAboutOneMessage && !isAboutOneGrant) return messages.map(() => ({ error }));
+    const isAboutRequest = error.problem?.status !== 413;
+    if (!isAboutOneMessage && !isAboutOneGrant) return messages.map(() => ({ error, isAboutRequest }));
     if (error.problem.status === 413) this.#maxBatchBytes = Math.min(this.#maxBatchBytes, batch.bytes / 2);
     for (const message of messages) message.maxBatchSize = Math.ceil(messages.length / 2);
     return messages.map(() => ({}));
@@ -4041,7 +4059,12 @@ class State {
     this.#subscription = subscription;
     earlier?.unsubscribe();
     onAbort(subscription.lifetime.signal, () => {
-      queueMicrotask(() => this.#subscription === subscription && this.close());
+      queueMicrotask(() => {
+        if (this.#subscription !== subscription || this.#lifetime.hasEnded) return;
+        const { isComplete: wasComplete } = this;
+        this.close();
+        if (wasComplete) callHandler(this.#handler, this, { changed: [], removed: [], invalid: [] });
+      });
     });
   }
 

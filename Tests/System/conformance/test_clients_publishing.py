@@ -44,6 +44,10 @@ class ScriptedNode:
         def answer(self, *results):
             self.results.put(results)
 
+        def refuse(self, status):
+            """Refuses the whole request."""
+            self.results.put(status)
+
     def __init__(self, case):
         self.case = case
         self.batches = queue.Queue()
@@ -54,7 +58,9 @@ class ScriptedNode:
         batch = self.Batch(json.loads(body) if body[0] == "[" else [json.loads(line) for line in body.splitlines()])
         self.case.addCleanup(batch.answer)
         self.batches.put(batch)
-        results = [each | {"index": index} for index, each in enumerate(batch.results.get())]
+        if isinstance(script := batch.results.get(), int):
+            return script, {"Content-Type": "application/problem+json"}, json.dumps(error(script)["error"])
+        results = [each | {"index": index} for index, each in enumerate(script)]
         failed = sum("error" in each for each in results)
         answer = {"results": results, "published": len(results) - failed, "failed": failed}
         return 200, {"Content-Type": "application/json"}, json.dumps(answer)
@@ -175,6 +181,23 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
             later = client.enqueue(messages("a", "4"))
             node.expect("4").answer(STORED)
             self.assertEqual(later.summary(), ["sent"])
+
+        self.each(check)
+
+    def test_refused_request_after_unknown_outcome(self):
+        """Only the refusal of the message itself shows that an earlier attempt was not stored"""
+
+        def check(library):
+            node = ScriptedNode(self)
+            client = library.connect(node.url)
+            calls = client.enqueue(messages("a", "1"))
+            node.expect("1").answer(error(503, "unknown"))
+            node.expect("1").refuse(400)
+            self.assertEqual(calls.summary(), ["InvalidRequestError unknown"])
+            calls = client.enqueue(messages("a", "2"))
+            node.expect("2").answer(error(503, "unknown"))
+            node.expect("2").answer(error(400))
+            self.assertEqual(calls.summary(), ["InvalidRequestError refused"])
 
         self.each(check)
 

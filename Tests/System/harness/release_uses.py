@@ -152,7 +152,8 @@ class Messages(Use):
         self.node.publish(f"{self.topic}/stamped", "signed", ANN)
         events = self.events()
         assert_equal([event.get("sender") for event in events], [None] * 4 + ["ann"])
-        return events
+        # The remaining time to live is different at each read.
+        return [{name: value for name, value in event.items() if name != "ttl"} for event in events]
 
     def verify(self, events):
         assert_kept(self.events(), events)

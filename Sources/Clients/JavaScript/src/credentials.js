@@ -3,7 +3,7 @@
 import { hasWildcard, matches } from "./core/filters.js";
 import { claimsOf } from "./encoding.js";
 import { copyOf } from "./errors.js";
-import { backoff, callApplication, pause } from "./time.js";
+import { backoff, callApplication, onAbort, Scope } from "./time.js";
 
 const credentialsTimeout = 10_000; // for a call of `token` or `grants`
 export const tokenRenewalMargin = 30_000; // before its expiry
@@ -163,12 +163,26 @@ export class Grants {
         return await this.load(this.missing(filters));
       } catch (error) {
         this.#listener.onWait(error);
-        this.#retryPause ??= pause(backoff(attempt)).then(() => {
-          this.#retryPause = null;
-        });
-        await this.#retryPause;
+        await this.#awaitRetry(backoff(attempt), signal);
       }
     }
+  }
+
+  /** The common pause ends when its last waiter has left, or its timer would keep a process alive. */
+  async #awaitRetry(delay, signal) {
+    if (!this.#retryPause || this.#retryPause.scope.hasEnded) {
+      const scope = new Scope();
+      scope.after(delay, () => scope.end());
+      this.#retryPause = { scope, waiters: 0 };
+    }
+    const common = this.#retryPause;
+    common.waiters += 1;
+    const own = new Scope(signal);
+    const detach = onAbort(common.scope.signal, () => own.end());
+    await new Promise((resolve) => onAbort(own.signal, resolve));
+    detach();
+    common.waiters -= 1;
+    if (common.waiters === 0) common.scope.end();
   }
 
   /** Asks again after a refusal, and returns whether a grant has changed. */

@@ -90,7 +90,12 @@ export class State {
     earlier?.unsubscribe();
     // The client can be closed. A refusal ends the subscription too, and its error follows at once.
     onAbort(subscription.lifetime.signal, () => {
-      queueMicrotask(() => this.#subscription === subscription && this.close());
+      queueMicrotask(() => {
+        if (this.#subscription !== subscription || this.#lifetime.hasEnded) return;
+        const { isComplete: wasComplete } = this;
+        this.close();
+        if (wasComplete) callHandler(this.#handler, this, { changed: [], removed: [], invalid: [] });
+      });
     });
   }
 

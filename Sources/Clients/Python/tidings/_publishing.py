@@ -461,6 +461,14 @@ class _Outbox:
             call.is_in_request = False
         if self._must_divide(request, failure):
             results = dict.fromkeys(results)
+        for call, result in results.items():
+            if isinstance(result, TidingsError) and call.message.is_stored:
+                # A whole batch is refused before the node has looked at any key.
+                is_about_batch = result is failure and request.lines
+                if result.outcome == "unknown":
+                    call.uncertain_since = call.uncertain_since or request.began
+                elif result.status in VERDICTS and not is_about_batch:
+                    call.uncertain_since = None
         retries: dict[_Topic, TidingsError] = {}
         for topic, calls in request.calls.items():
             topic_failure = self._handle_topic(request, topic, [(call, results[call]) for call in calls])
@@ -497,12 +505,6 @@ class _Outbox:
         self, request: _Request, topic: _Topic, results: list[tuple[_Call, Result]]
     ) -> TidingsError | None:
         """Ends the calls that are decided. Returns the failure that the topic must wait for, if there is one."""
-        for call, result in results:
-            if isinstance(result, TidingsError) and call.message.is_stored:
-                if result.outcome == "unknown":
-                    call.uncertain_since = call.uncertain_since or request.began
-                elif result.status in VERDICTS:
-                    call.uncertain_since = None
         # Successes come first, so that none of them fails behind an unknown outcome.
         for call, result in results:
             if isinstance(result, Published):

@@ -227,9 +227,15 @@ final class Credentials {
       await _scope.sleep(_collectingTime);
       if (identical(_collecting?.topics, topics)) _collecting = null;
       final answer = await _call('grants', () => _fetchGrants!([...topics]));
-      final grants = {
-        for (final each in topics) each: Credential(answer[each]),
-      };
+      final Map<String, Credential> grants;
+      try {
+        grants = {for (final each in topics) each: Credential(answer[each])};
+      } on TidingsException catch (error) {
+        if (topics.length == 1) rethrow;
+        // The retry spreads the topics over several calls, until the one with
+        // the malformed grant fails alone.
+        throw error.copyWith(kind: TidingsErrorKind.unavailable);
+      }
       if (_grants.length > _mostGrants) _grants.clear();
       _grants.addAll(grants);
       _suspects.removeAll(topics);

@@ -326,8 +326,11 @@ final class Publisher {
 
       final taken = <_Message>[];
       while (queue.waiting.isNotEmpty && count < _maxBatchMessages) {
-        // A message also has the key of its predecessor, of about this size.
         final next = queue.waiting.first;
+        // A node would pass an unstored message on at once, while the stored
+        // one still waits for the disk.
+        if (!next.isStored && (taken.lastOrNull?.isStored ?? false)) break;
+        // A message also has the key of its predecessor, of about this size.
         bytes += next.json.length + next.key.length + ',"ifStored":"",'.length;
         if (count > 0 && (bytes > _batchBytes || sharing == _Sharing.nothing)) {
           break;
@@ -385,7 +388,7 @@ final class Publisher {
     var first = 0;
     for (final MapEntry(key: queue, value: sent) in batch.entries) {
       final own = results.sublist(first, first += sent.length);
-      if (_settle(queue, sent, own, proof) case final error?) {
+      if (_settle(queue, sent, own, proof, whole) case final error?) {
         failed[queue] = error;
       } else {
         _resume(queue);
@@ -403,7 +406,7 @@ final class Publisher {
       String? predecessor;
       for (final message in messages) {
         body.add(utf8.encode(body.isEmpty ? '[{' : ',{'));
-        if (message.isStored && predecessor != null) {
+        if (predecessor != null) {
           body.add(utf8.encode('"ifStored":${jsonEncode(predecessor)},'));
         }
         body.add(message.json.sublist(1));
@@ -483,6 +486,7 @@ final class Publisher {
     List<_Message> sent,
     List<_Result> results,
     Proof proof,
+    TidingsException? whole,
   ) {
     // Behind a duplicate, a node can store a message although it refused an
     // earlier one. Sending the earlier one again would change their order.
@@ -521,7 +525,11 @@ final class Publisher {
       } else {
         // The node looks at the key first. So it has not stored the message
         // before, if it now finds fault with the message itself.
-        if (_isAboutMessage(error)) message.uncertainSince = null;
+        // A message that is too large alone was too large in each attempt.
+        final isTooLarge = error.statusCode == HttpStatus.requestEntityTooLarge;
+        if ((whole == null || isTooLarge) && _isAboutMessage(error)) {
+          message.uncertainSince = null;
+        }
         if (message.isUncertain) unknown ??= error;
         _fail(message, error);
       }

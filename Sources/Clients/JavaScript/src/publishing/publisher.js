@@ -318,7 +318,9 @@ export class Publisher {
       batch.grants.length > 0 &&
       batch.messages.size > 1 &&
       messages.some((message) => message.hasNewCredentials || !message.isStored);
-    if (!isAboutOneMessage && !isAboutOneGrant) return messages.map(() => ({ error }));
+    // A message that is too large alone was too large in each earlier attempt.
+    const isAboutRequest = error.problem?.status !== 413;
+    if (!isAboutOneMessage && !isAboutOneGrant) return messages.map(() => ({ error, isAboutRequest }));
     if (error.problem.status === 413) this.#maxBatchBytes = Math.min(this.#maxBatchBytes, batch.bytes / 2);
     for (const message of messages) message.maxBatchSize = Math.ceil(messages.length / 2);
     return messages.map(() => ({}));

@@ -105,6 +105,7 @@ export class TopicQueue {
 
   /**
    * Takes the result of each of the `sent` messages: `{value}`, `{error}`, or `{}` if the node has not tried it.
+   * An error of the whole request also has `isAboutRequest`.
    * Returns what must happen before the next request, as `{retryError, dropError, needsCredentials}`.
    */
   receive(sent, results, { sentAt, canRenew }) {
@@ -112,9 +113,10 @@ export class TopicQueue {
     const lastStored = results.map(({ value }) => Boolean(value?.position) && !value.duplicate).lastIndexOf(true);
     const failed = [];
     for (const [index, message] of sent.entries()) {
-      const { value, error } = results[index];
+      const { value, error, isAboutRequest } = results[index];
       message.isInRequest = false;
       if (error && message.isStored) this.#noteUncertainty(message, error, sentAt);
+      if (!isAboutRequest && provesNotStored(error)) message.uncertainty = null;
       if (value) {
         this.#end(message, null, value);
       } else if (!message.isStored) {
@@ -215,8 +217,11 @@ function notSentError(topic) {
   );
 }
 
+/** The node recognizes a duplicate before it finds one of these in a message, so no earlier attempt was stored. */
+function provesNotStored(error) {
+  return [InvalidRequestError, ConflictError, TopicClosedError].some((type) => error instanceof type);
+}
+
 function finalError({ uncertainty, key }, cause) {
-  // The node recognizes a duplicate before it finds one of these, so no earlier attempt can have been stored.
-  const isAboutMessage = [InvalidRequestError, ConflictError, TopicClosedError].some((type) => cause instanceof type);
-  return copyOf(cause, { outcome: uncertainty && !isAboutMessage ? "unknown" : "refused", key });
+  return copyOf(cause, { outcome: uncertainty ? "unknown" : "refused", key });
 }

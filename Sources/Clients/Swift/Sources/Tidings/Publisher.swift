@@ -276,6 +276,8 @@ actor Publisher {
 
       var taken: [Entry] = []
       for entry in queue.waiting.prefix(Self.maxBatchMessages - count) {
+        // A node would pass an unstored message on at once, while the stored one still waits for the disk.
+        if !entry.isStored, taken.last?.isStored == true { break }
         // A message also has the key of its predecessor, of about this size.
         bytes += entry.message.json.count + entry.message.key.utf8.count + #","ifStored":"","#.utf8.count
         if count > 0, bytes > batchBytes || sharing == .nothing { break }
@@ -314,7 +316,9 @@ actor Publisher {
     var failed: [(TopicQueue, TidingsError)] = []
     var rest = results[...]
     for (queue, sent) in batch.parts {
-      let reason = settle(Array(zip(sent, rest)), of: queue, token: proof.token)
+      // A message that is too large alone was too large in each earlier attempt.
+      let isAboutRequest = whole != nil && whole?.status != 413
+      let reason = settle(Array(zip(sent, rest)), of: queue, token: proof.token, isAboutRequest: isAboutRequest)
       rest = rest.dropFirst(sent.count)
       if let reason, !attempt.hasNetworkChanged { failed.append((queue, reason)) } else { resume(queue) }
     }
@@ -351,7 +355,8 @@ actor Publisher {
   /// Ends the messages of one topic that have their result, and puts the others back. Returns the reason if the topic
   /// must pause.
   private func settle(
-    _ results: [(Entry, Result<PublishReceipt, TidingsError>)], of queue: TopicQueue, token: Credential
+    _ results: [(Entry, Result<PublishReceipt, TidingsError>)], of queue: TopicQueue, token: Credential,
+    isAboutRequest: Bool
   ) -> TidingsError? {
     // Behind a duplicate, a node can store a message although it refused an earlier one. Sending the earlier one again
     // would change their order.
@@ -384,7 +389,7 @@ actor Publisher {
       } else {
         // The node looks at the key first. So it has not stored the message before, if it now finds fault with the
         // message itself.
-        if [400, 409, 412, 413].contains(error.status), error.kind != .address { entry.uncertainSince = nil }
+        if !isAboutRequest, [400, 409, 412, 413].contains(error.status) { entry.uncertainSince = nil }
         if entry.isUncertain { unknown = unknown ?? error }
         fail(entry, error)
       }

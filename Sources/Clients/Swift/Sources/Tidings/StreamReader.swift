@@ -120,6 +120,7 @@ actor StreamReader {
   }
 
   func remove(_ filter: Topic) {
+    guard consumer == nil else { return }
     isOpenEnded = true
     guard let room = rooms[filter] else { return }
     room.started.resolve(.failure(CancellationError()))

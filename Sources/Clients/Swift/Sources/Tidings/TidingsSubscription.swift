@@ -113,7 +113,7 @@ public final class TidingsSubscription: AsyncSequence, Sendable {
   }
 
   /// Removes a filter at once, also while offline. The subscription returns no more of its messages, and an
-  /// ``add(_:from:)`` that still waits for it throws `CancellationError`.
+  /// ``add(_:from:)`` that still waits for it throws `CancellationError`. A consumer keeps its filters.
   public func remove(_ filter: String) async { await reader.remove(Topic(filter)) }
 
   /// Closes the connection, and ends the loop that reads the subscription.

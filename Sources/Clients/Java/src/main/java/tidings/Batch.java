@@ -65,7 +65,9 @@ final class Batch {
     List<Outgoing> part = new ArrayList<>();
     String previousKey = null;
     for (Outgoing message : topic.messages) {
-      boolean isChained = message.isStored && previousKey != null;
+      boolean isChained = previousKey != null;
+      // A node would pass an unstored message on at once, while the stored one still waits for the disk.
+      if (isChained && !message.isStored) break;
       String opening = isChained ? "{\"ifStored\":" + new JsonPrimitive(previousKey) + "," : "{";
       if (!hasRoomFor(message, opening.length(), maxBytes)) break;
       body.writeUtf8(messages.isEmpty() ? "[" : ",").writeUtf8(opening);

@@ -530,9 +530,10 @@ final class Feed {
   private boolean hold(Item item) {
     plan.held.add(item);
     if (item.message != null) plan.heldBytes += item.message.cost();
-    if (!plan.addsFilters || plan.heldBytes <= StateOptions.MAX_STATE_BYTES) return true;
+    if (plan.heldBytes <= StateOptions.MAX_STATE_BYTES) return true;
     if (!plan.isOutdated) {
-      Filter largest = Collections.max(plan.added, Comparator.comparingLong(this::heldBytes));
+      Filter largest =
+          Collections.max(plan.addsFilters ? plan.added : plan.all(), Comparator.comparingLong(this::heldBytes));
       lose(largest, LiveState.tooLarge(largest.name, StateOptions.MAX_STATE_BYTES));
     }
     return false;

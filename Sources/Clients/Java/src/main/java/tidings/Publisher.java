@@ -298,6 +298,8 @@ final class Publisher {
     for (Outgoing message : batch.messages) {
       boolean isSuspect = hasBadMessage || hasBadGrant && (message.isRenewed || !message.isStored);
       message.travelsAlone |= isSuspect;
+      // A message that is too large alone was too large in each earlier attempt.
+      if (!isShared && failure.status == 413) message.isUncertain = false;
       if (isTooLarge || isSuspect || isTemporary && isWoken) {
         verdicts.put(message, new Verdict(Action.SEND_AGAIN, failure));
       } else {
@@ -317,15 +319,17 @@ final class Publisher {
   }
 
   private void settleAnswers(Batch batch, Map<Outgoing, Verdict> verdicts, Transport.Attempt attempt) {
-    verdicts.replaceAll(
-        (message, verdict) -> verdict.action == Action.REFUSE ? refusal(batch, message, verdict.failure) : verdict);
+    verdicts.replaceAll((message, verdict) -> {
+      if (verdict.action != Action.REFUSE) return verdict;
+      // An earlier attempt has got the same response, or this one would be a duplicate.
+      if (Arrays.asList(400, 409, 412, 413).contains(verdict.failure.status)) message.isUncertain = false;
+      return refusal(batch, message, verdict.failure);
+    });
     backOff(settle(batch, verdicts, attempt));
   }
 
   /** Gives a message one more attempt if new credentials may allow it. */
   private Verdict refusal(Batch batch, Outgoing message, TidingsException failure) {
-    // An earlier attempt has got the same response, or this one would be a duplicate.
-    if (Arrays.asList(400, 409, 412, 413).contains(failure.status)) message.isUncertain = false;
     boolean canRenew = failure.isRefusal() && !message.isRenewed
         && (batch.proof == null || transport.renew(batch.proof.forTopic(message.topic)));
     if (canRenew && message.isStored) {
