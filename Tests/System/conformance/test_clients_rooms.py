@@ -434,7 +434,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @pytest.mark.slow
+    @pytest.mark.alone
     @needs("presence")
     @pytest.mark.alone
     def test_idle_presence(self):

@@ -120,6 +120,7 @@ class ModelTests(NodeTest):
         }
         return server, tools.installed("model-clients", *REQUIREMENTS) / "bin" / "python", environment
 
+    @pytest.mark.slow
     def test_application(self):
         """With the FastAPI application, an answer survives a reload, stop hangs up on the model, and a shutdown tells the readers"""
         model, python, environment = self.start_model()

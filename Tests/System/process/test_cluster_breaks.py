@@ -7,6 +7,8 @@ import pathlib
 import socket
 import unittest
 
+import pytest
+
 from harness.cluster import Cluster
 from harness.node import until
 from harness.workload import Workload
@@ -37,6 +39,7 @@ class ShortFailureTests(unittest.TestCase):
                     except ConnectionResetError:
                         pass  # Also a valid end of the connection.
 
+    @pytest.mark.slow
     def test_reconnect_storm(self):
         """When hundreds of clients resume on a restarted edge, it reads each shard about once, and nobody misses a message"""
         with Cluster(shards=16) as cluster:

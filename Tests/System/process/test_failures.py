@@ -92,6 +92,7 @@ def test_one_bad_device_among_200(status):
         call(node, "POST", f"/v1/dead-letters/{found[0]['position']}", 404)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status, others", [(400, "device-{}"), (500, "device-{}"), (400, "eve")])
 def test_one_device_with_many_topics(tmp_path, status, others):
     """Its bad readings are more than the webhook's queue holds. The other devices go on, also behind the same gateway"""

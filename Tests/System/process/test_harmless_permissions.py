@@ -310,7 +310,7 @@ def harm(folder, permission, attacks):
         return found
 
 
-@pytest.mark.parametrize("permission", ["publish", "subscribe"])
+@pytest.mark.parametrize("permission", ["publish", pytest.param("subscribe", marks=pytest.mark.slow)])
 def test_no_harm(tmp_path, permission):
     """After every operation with every field, another user has all her messages, subscriptions and connections, and can publish"""
     assert harm(tmp_path, permission, ATTACKS) == {}

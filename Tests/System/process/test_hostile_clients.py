@@ -220,6 +220,7 @@ class TimeTests(HostileTestCase):
 
         self.assertEqual(len(self.assert_ann_is_served(attack)), 200)
 
+    @pytest.mark.slow
     def test_overlapping_filters(self):
         """Reads with 512 overlapping filters over many topics slow down only their own user, and give the right answers"""
         self.start()

@@ -6,6 +6,8 @@ import shutil
 import signal
 import unittest
 
+import pytest
+
 from harness.cluster import Cluster, is_balanced, run_to_exit
 from harness.node import BINARY, Node, until
 
@@ -46,6 +48,7 @@ class RestartTestCase(unittest.TestCase):
 
 
 class JoiningTests(RestartTestCase):
+    @pytest.mark.slow
     def test_new_broker(self):
         """A new broker that is killed or stopped while it copies continues, and no message is lost"""
         with Cluster(shards=16, edges=1, options=("--drain-window", "1s")) as cluster:

@@ -329,6 +329,7 @@ def test_a_slow_webhook_gets_its_gap_at_the_first_loss():
         assert (topics[0], topics.count(None), topics.count("audit/1")) == (None, 2, 101)
 
 
+@pytest.mark.slow
 def test_a_chat_outlives_a_flood():
     """The disks stay small, also while a broker is down. That broker and a new one get the chat."""
     with Cluster(edges=0, shards=1, broker_options=("--topic-retention", "chat/#=forever,telemetry/#=4MiB")) as cluster:

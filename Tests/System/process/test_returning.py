@@ -156,6 +156,7 @@ def test_client(week, name):
     assert crowd.current == 1
 
 
+@pytest.mark.slow
 def test_crowd(week):
     """200 members return at once. All get their messages, no stream ends, and another user is served meanwhile"""
     meter = Meter(week.node)

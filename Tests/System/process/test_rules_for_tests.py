@@ -15,14 +15,13 @@ def files():
 def upper_bounds(function):
     """Returns the expressions that the function asserts to be less than something other than a `time_limit`."""
     for node in ast.walk(function):
-        if isinstance(node, (ast.Call, ast.Assert)) and "time_limit(" in ast.unparse(node):
-            continue
         method = getattr(getattr(node, "func", None), "attr", None)
-        if method in ("assertLess", "assertLessEqual"):
+        if method in ("assertLess", "assertLessEqual") and "time_limit(" not in ast.unparse(node):
             yield node.args[0]
         condition = node.test if isinstance(node, ast.Assert) else node.args[0] if method == "assertTrue" else None
         if isinstance(condition, ast.Compare) and isinstance(condition.ops[-1], (ast.Lt, ast.LtE)):
-            yield [condition.left, *condition.comparators][-2]
+            if "time_limit(" not in ast.unparse(condition.comparators[-1]):
+                yield [condition.left, *condition.comparators][-2]
 
 
 def is_short_wait(node):
