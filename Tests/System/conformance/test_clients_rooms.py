@@ -436,7 +436,6 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
     @pytest.mark.alone
     @needs("presence")
-    @pytest.mark.alone
     def test_idle_presence(self):
         """An idle member of 100 rooms with 20 members each transfers at most 2 MB an hour, with tokens for ten minutes"""
         # A long-poll gets no notices, so this last resort of browsers asks for its lists every 5 s.
