@@ -34,6 +34,8 @@ public final class DataDirectory: Sendable {
   /// A directory is a data directory if it has one of these files.
   public static let stateNames = StateCopies.names
   public static let lockName = DirectoryLock.name
+  /// The folder that keeps the files from before a restore. A node ignores it.
+  public static let keptName = "before-restore"
 
   /// Opens the directory at `path`, or creates it with the state `fresh`. `holder` describes this process for the
   /// error message of a second one: node name, process number and start time.
@@ -208,7 +210,7 @@ public final class DataDirectory: Sendable {
     guard copies.newest == nil else { return copies }
     // An interrupted first start leaves only these files. Another process can be writing the state just now.
     let replaced = stateNames + [InitRequest.fileName]
-    let ours = replaced + replaced.map { $0 + DirectoryHandle.temporarySuffix } + [DirectoryLock.name, "lost+found"]
+    let ours = replaced + replaced.map { $0 + DirectoryHandle.temporarySuffix } + [lockName, keptName, "lost+found"]
     let names = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.entries.list().map(\.name) }
     if names.contains(shardsName) { throw .lostState(root.path) }
     if let foreignName = names.filter({ !ours.contains($0) }).min() {

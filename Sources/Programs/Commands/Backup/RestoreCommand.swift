@@ -51,6 +51,7 @@ enum RestoreCommand {
       OptionDescription(
         switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
       OptionDescription(switch: "hold-webhooks", "with --replace: let no webhook post until you release it"),
+      OptionDescription(switch: "show", "only say which cluster is in PLACE, and as of when"),
       Consent.option(before: "--shards or --topic-retention delete messages"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
@@ -68,6 +69,7 @@ enum RestoreCommand {
     ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
+    if arguments.has("show") { return try RestorePreview.run(arguments) }
     guard let path = arguments.text("data"), !path.isEmpty else {
       throw UsageError("--data is missing", hint: "add --data DIR")
     }

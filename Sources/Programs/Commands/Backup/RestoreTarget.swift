@@ -8,7 +8,7 @@ import Terminal
 /// It can be a mount point, which cannot be replaced by renaming. So the new files are built in a folder within it.
 final class RestoreTarget {
   /// Gets the files of a surviving broker whose own directory is the target.
-  static let keptName = "before-restore"
+  static let keptName = DataDirectory.keptName
   private static let unfinishedName = "restoring"
   private static let stayingNames = ["lost+found", DataDirectory.lockName, InitRequest.fileName, unfinishedName]
 

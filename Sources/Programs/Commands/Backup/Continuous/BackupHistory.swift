@@ -127,6 +127,34 @@ struct BackupHistory {
     "the log from '\(LogFile.name(hole.number))' (\(hole.time.timestamp)) on cannot be restored: it follows a hole, and has no complete base"
   }
 
+  /// What a restore of the newest state would return, judged by the last log files alone.
+  func preview() throws -> RestorePreview {
+    let base = bases[bases.count - 1]
+    var number = try store.logFiles(from: base.first).last?.number ?? base.first
+    var time: WallTime?
+    while number > 0 {
+      do {
+        let file = try store.logFile(number)
+        time = time ?? file.time
+        if let chain = LogChain(after: file) {
+          guard chain.start >= base.first else {
+            let name = chain.clusterName.isEmpty ? nil : chain.clusterName
+            return RestorePreview(cluster: base.cluster, name: name, time: (time ?? base.time).timestamp)
+          }
+          // This chain follows a hole and has no base, so a restore ends before it.
+          number = min(number, max(1, chain.start))
+          time = nil
+        }
+      } catch let defect as RestoreError {
+        // A restore cannot pass a damaged file either. The files before the base may have been removed.
+        guard number >= base.first else { throw defect }
+        time = nil
+      }
+      number -= 1
+    }
+    throw BackupError(Self.shortLog(of: base))
+  }
+
   // MARK: Verifying
 
   /// Restores each base and the log up to the next one, without writing anything.
