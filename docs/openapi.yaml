@@ -738,7 +738,7 @@ paths:
                   admin: {type: boolean, description: "Whether this client has the permission `admin`. Only without `action`."}
                   status: {type: boolean, description: "Whether this client may read the status and the metrics. Only without `action`."}
                   clusterName: {type: string, description: "The name of the cluster, if it has one. Only without `action`."}
-                  allowed: {type: boolean}
+                  allowed: {type: [boolean, "null"], description: "`null` if no rule allows the action, but the user's token might."}
                   reason: {type: string, description: The rule that decides.}
                   limits:
                     type: array

@@ -111,6 +111,12 @@ public struct AccessPolicy: Sendable {
       }
     }
 
+    /// Whether the request is allowed, or nil if that depends on the permissions in the client's token. Those are known
+    /// only if `identity` was read from a real token, and not put together from a name and claims.
+    public func verdict(for identity: Identity, isRealToken: Bool = false) -> Bool? {
+      self == .nothing && identity.isSignedIn && !isRealToken ? nil : isAllowed
+    }
+
     public var description: String {
       switch self {
       case .rule(let rule, let permission): "line \(rule.line) allows '\(permission)': \(rule.text)"
@@ -139,10 +145,10 @@ public struct AccessPolicy: Sendable {
 
   /// Says in words what decides about the request. For a publish that is allowed, it also says how much the client may
   /// write. If nothing allows the request, it names what a client could present in addition.
-  public func reason(for request: Request, by identity: Identity) -> String {
+  public func reason(for request: Request, by identity: Identity, isRealToken: Bool = false) -> String {
     let explanation = explain(request, by: identity)
-    if explanation == .nothing, identity.user != nil {
-      var unseen = identity.isFromToken ? [] : ["the user's token"]
+    if explanation == .nothing, identity.isSignedIn {
+      var unseen = isRealToken ? [] : ["the user's token"]
       switch request {
       case .publish, .subscribe: unseen.append("a grant")
       case .manage, .privilege: break

@@ -19,6 +19,8 @@ package struct CommandTable {
     let messages: [Command] = [
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
       Command(SubCommand.description, "FILTER…", "subscribe and print messages", alias: "subscribe", SubCommand.run),
+      Command(HistoryCommand.description, "TOPIC", "list the stored messages of a topic", HistoryCommand.run),
+      Command(PresenceCommand.description, "TOPIC | FILTER", "list who is online", PresenceCommand.run),
       TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups, WebhooksCommand.command,
       DeadLettersCommand.command,
     ]

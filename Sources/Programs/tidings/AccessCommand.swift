@@ -30,6 +30,7 @@ enum AccessCommand {
     operands: 1...4,
     notes: [
       "USER is a name, or '-' for a client that has not signed in. With --jwt, leave out USER. The exit code is 0 if the request is allowed.",
+      "If no rule allows the request, the answer for USER is 'unknown', because a token can have permissions of its own. --jwt checks those too.",
       "The node at --url explains its decisions only to administrators.",
     ],
     examples: [
@@ -70,41 +71,48 @@ enum AccessCommand {
     do throws(AccessRequestError) { request = try AccessPolicy.Request(action, topic) } catch {
       throw UsageError("\(error)")
     }
-    let isAllowed: Bool
+    let isRealToken = arguments.text("jwt") != nil
+    let isAllowed: Bool?
     let reason: String
     if let file = arguments.text("access") ?? ProcessEnvironment.variables["TIDINGS_ACCESS"] {
       let policy = try AccessOptions.policy(file)
-      isAllowed = policy.explain(request, by: identity).isAllowed
-      reason = policy.reason(for: request, by: identity)
+      isAllowed = policy.explain(request, by: identity).verdict(for: identity, isRealToken: isRealToken)
+      reason = policy.reason(for: request, by: identity, isRealToken: isRealToken)
     } else {
-      guard !arguments.has("jwt") else {
+      guard !isRealToken else {
         throw UsageError("--jwt needs the rules of the node", hint: "add --access FILE")
       }
       (isAllowed, reason) = try ask(arguments, identity, action, topic)
     }
     let subject =
       identity.user.map { "'\($0)'" }
-      ?? (identity.isSignedIn ? "a client with this token" : "a client that has not signed in")
-    let answer = isAllowed ? "yes, \(subject) may" : "no, as far as this command can tell, \(subject) may not"
-    Output.result("\(answer) \(operands.joined(separator: " ")): \(reason)\n", arguments) {
-      $0.member("allowed", isAllowed)
-      $0.member("reason", reason)
+      ?? (identity.isSignedIn ? "a client without a user name" : "a client that has not signed in")
+    let deed = operands.joined(separator: " ")
+    let answer =
+      switch isAllowed {
+      case true?: "yes, \(subject) may \(deed)"
+      case false?: "no, \(subject) may not \(deed)\(isRealToken ? " with this token alone" : "")"
+      case nil: "unknown whether \(subject) may \(deed)"
+      }
+    Output.result("\(answer): \(reason)\n", arguments) { json in
+      if let isAllowed { json.member("allowed", isAllowed) } else { json.null("allowed") }
+      json.member("reason", reason)
     }
-    return isAllowed ? ExitCode.ok : ExitCode.failed
+    return isAllowed == true ? ExitCode.ok : ExitCode.failed
   }
 
   /// Asks a node, which knows its current rules.
   private static func ask(_ arguments: Arguments, _ identity: Identity, _ action: String, _ topic: String?) throws -> (
-    Bool, String
+    Bool?, String
   ) {
     let query: QueryParameters = [("action", action), ("topic", topic), ("user", identity.user)]
     let answer = try NodeConnection.client(arguments).send(
       .get, "/v1/access", query + arguments.texts("claim").map { ("claim", $0) }
     ).document()
-    guard let isAllowed = answer["allowed"]?.boolean, let reason = answer["reason"]?.string else {
+    guard let allowed = answer["allowed"], let reason = answer["reason"]?.string else {
       throw ClientError.malformedResponse("it does not say whether the request is allowed")
     }
-    return (isAllowed, reason)
+    return (allowed.boolean, reason)
   }
 
   private static func identity(_ arguments: Arguments, _ operands: inout ArraySlice<String>) throws(UsageError)

@@ -55,9 +55,11 @@ enum AccessExplanation {
     if explanation == .nothing, control?.asksApplication == true {
       reason += " (this does not include what your application allows in its answers)"
     }
+    var verdict: Bool? = true
+    if let explanation { verdict = explanation.verdict(for: parameters.identity) }
     request.respond(json: { json in
       json.member("enforced", control != nil)
-      json.member("allowed", explanation?.isAllowed ?? true)
+      if let verdict { json.member("allowed", verdict) } else { json.null("allowed") }
       json.member("reason", reason)
       guard let policy = control?.policy else { return }
       let identity = parameters.identity

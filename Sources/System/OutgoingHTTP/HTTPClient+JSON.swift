@@ -8,11 +8,18 @@ public typealias QueryParameters = [(name: String, value: String?)]
 /// The JSON field names and query parameters of a paginated list.
 public struct ListShape: Sendable {
   let items: String
-  /// The field that says where the next page begins, and the parameter that takes it.
-  let next: (field: String, parameter: String)
+  /// The parameter that says where a page begins.
+  var parameter = "after"
+  /// Returns the value of `parameter` for the page after the given one, or nil if there is none.
+  let next: @Sendable (JSONValue) -> String?
 
-  public static let management = ListShape(items: "items", next: ("next", "after"))
-  public static let history = ListShape(items: "events", next: ("before", "before"))
+  public static let management = ListShape(items: "items", next: { $0["next"]?.string })
+  public static let history = ListShape(items: "events", parameter: "before", next: { $0["before"]?.string })
+  /// The presence members of one topic, which are sorted by their ID.
+  public static let members = ListShape(
+    items: "members", next: { $0["truncated"]?.boolean == true ? $0["members"]?.array?.last?["id"]?.string : nil })
+  /// The topics that have presence members. This list has only one page.
+  public static let memberCounts = ListShape(items: "topics", next: { _ in nil })
 }
 
 /// Whether a paginated list is complete.
@@ -21,6 +28,8 @@ public struct ListEnd: Hashable, Sendable {
   public var isCut = false
   /// The nodes and shards that did not answer.
   public var missing: [String] = []
+  /// Whether presence members may be missing, because the new leader of a shard is still collecting them.
+  public var isPartial = false
 }
 
 extension HTTPClient {
@@ -55,13 +64,14 @@ extension HTTPClient {
     let isRanking = query.contains { $0.name == "sort" && ($0.value ?? "name") != "name" }
     repeat {
       let size = min(left, HTTPClient.maximumPageSize)
-      let response = try send(.get, path, query + [("limit", "\(size)"), (shape.next.parameter, after)])
+      let response = try send(.get, path, query + [("limit", "\(size)"), (shape.parameter, after)])
       let page = try response.document()
       guard let items = page[shape.items]?.array else { throw ClientError.malformedResponse("it is not a list") }
       for item in items.prefix(left) { try body(item, response.body.slice(item.range)) }
       for name in page.missing where !end.missing.contains(name) { end.missing.append(name) }
-      after = page[shape.next.field]?.string
-      end.isCut = after != nil || isRanking && items.count == size
+      after = shape.next(page)
+      end.isCut = after != nil || page["truncated"]?.boolean == true || (isRanking && items.count == size)
+      if page["partial"]?.boolean == true { end.isPartial = true }
       left -= items.count
     } while after != nil && left > 0
     return end

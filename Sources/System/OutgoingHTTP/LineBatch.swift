@@ -8,7 +8,7 @@ struct LineBatch: ~Copyable {
   static let maximumBytes = 512 << 10
   static let maximumLines = 1000
 
-  private let options: PublishOptions
+  let options: PublishOptions
   /// If set, each line gets its own idempotency key with this prefix, so that a batch can be sent again if its result
   /// is unknown.
   private let keyPrefix: String?
@@ -80,18 +80,20 @@ struct LineBatch: ~Copyable {
   }
 
   private mutating func encode(_ line: UnsafeRawBufferPointer, _ number: Int) {
+    let contentType = options.contentType(of: line.bytes)
+    let isJSON = PublishOptions.isJSON(contentType)
     body.appendObject { json in
       json.member("topic", options.topic)
       if let type = options.eventType { json.member("type", type) }
-      json.member("datacontenttype", options.contentType)
+      json.member("datacontenttype", contentType)
       if options.retain { json.member("retain", true) }
       if !options.isStored { json.member("stored", false) }
       if let span = options.timeToLive { json.member("ttl", span) }
       if let keyPrefix { json.member("key", "\(keyPrefix)-\(number)") }
       // The node treats a string in `data` as text, so a payload that is a JSON string is sent as base64.
-      if options.isJSON, line.first(where: { $0 > 0x20 }) != UInt8(ascii: "\"") {
+      if isJSON, line.first(where: { $0 > 0x20 }) != UInt8(ascii: "\"") {
         json.value("data") { $0.append(compacting: line.bytes) }
-      } else if !options.isJSON, UTF8Validator.isValid(line.bytes) {
+      } else if !isJSON, UTF8Validator.isValid(line.bytes) {
         json.member("data", text: line.bytes)
       } else {
         json.plainText("data_base64") { Base64.append(encoded: line.bytes, into: &$0) }

@@ -26,6 +26,9 @@ public final class LinePublisher {
     public var failed = 0
   }
 
+  /// Gets the number of the first message that looks like JSON and is sent as text, unless a content type was given.
+  public var onJSONSentAsText: (Int) -> Void = { _ in }
+
   private let client: HTTPClient
   private let input: Int32
   private let canRetry: Bool
@@ -34,6 +37,7 @@ public final class LinePublisher {
   private var batch: LineBatch
   private var pending = ByteBuffer()
   private var lineNumber = 0
+  private var watchesForJSON: Bool
   private var summary = Summary()
   /// A topic that is closed at the end has a lease, so that it also ends if this process disappears.
   private let leasedTopic: String?
@@ -46,6 +50,7 @@ public final class LinePublisher {
   /// must be different for each run. Without it, a failed connection ends the run.
   ///
   /// Without `dividesLines`, everything that has arrived becomes one message, also if it is only a part of a line.
+  /// Such a piece is text by default, even if it happens to be valid JSON, because subscribers join the pieces.
   public init(
     client: HTTPClient, options: PublishOptions, input: Int32 = 0, keyPrefix: String? = nil, dividesLines: Bool = true,
     seed: UInt64, onFailure: @escaping (FailedLine) -> Void
@@ -55,6 +60,9 @@ public final class LinePublisher {
     canRetry = keyPrefix != nil
     self.dividesLines = dividesLines
     leasedTopic = options.closesTopic ? options.topic : nil
+    watchesForJSON = options.contentType == nil && !options.linesAreEvents
+    var options = options
+    if !dividesLines, options.contentType == nil { options.contentType = PublishOptions.plainText }
     batch = LineBatch(options, keyPrefix: keyPrefix)
     generator = SeededGenerator(seed: seed)
     self.onFailure = onFailure
@@ -109,6 +117,7 @@ public final class LinePublisher {
     var start = 0
     while start < pending.count, let end = messageEnd(from: start, isAtEnd) {
       lineNumber += 1
+      if watchesForJSON { checkForJSON(start..<end) }
       if try !addLine(start..<end) {
         try send()
         _ = try addLine(start..<end)
@@ -139,6 +148,17 @@ public final class LinePublisher {
       }
       return UnsafeRawPointer(found) - base
     }
+  }
+
+  private func checkForJSON(_ range: Range<Int>) {
+    let options = batch.options
+    let isSentAsText = pending.withUnsafeBytes { bytes in
+      let line = UnsafeRawBufferPointer(rebasing: bytes[range])
+      return PublishOptions.looksLikeJSON(line.bytes) && options.contentType(of: line.bytes) != PublishOptions.json
+    }
+    if isSentAsText { onJSONSentAsText(lineNumber) }
+    // Only the first piece is the beginning of something. A later one can start anywhere in the text.
+    watchesForJSON = !isSentAsText && dividesLines
   }
 
   /// Adds a line to the batch. Returns false if the batch is full and must be sent first.

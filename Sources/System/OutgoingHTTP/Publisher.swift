@@ -6,8 +6,8 @@ internal import JSON
 /// The topic and the options of published messages.
 public struct PublishOptions: Sendable {
   public var topic: String
-  /// The content type of the payload.
-  public var contentType = PublishOptions.plainText
+  /// The content type of all payloads. If it is nil, `contentType(of:)` chooses one for each payload.
+  public var contentType: String?
   public var eventType: String?
   /// Whether the message also becomes the topic's current value.
   public var retain = false
@@ -29,11 +29,31 @@ public struct PublishOptions: Sendable {
   public var correlationData: String?
 
   public static let plainText = "text/plain; charset=utf-8"
+  public static let json = "application/json"
 
   public init(topic: String) { self.topic = topic }
 
-  /// Whether payloads are JSON values.
-  public var isJSON: Bool { PublishOptions.isJSON(contentType) }
+  /// Whether all payloads must be JSON values.
+  public var isJSON: Bool { contentType.map(PublishOptions.isJSON) ?? false }
+
+  /// Without a given content type, a valid JSON object or array is sent as JSON, and everything else as text. That
+  /// includes `42` and `true`, which are just as likely to be lines of a log.
+  public func contentType(of payload: RawSpan) -> String {
+    if let contentType { return contentType }
+    let first = PublishOptions.firstCharacter(of: payload)
+    let isContainer = first == UInt8(ascii: "{") || first == UInt8(ascii: "[")
+    return isContainer && JSONValidator.validate(payload) == nil ? PublishOptions.json : PublishOptions.plainText
+  }
+
+  /// Whether `payload` begins with `{`, `[{` or `["`. A line of a log such as `[INFO] started` does not.
+  public static func looksLikeJSON(_ payload: RawSpan) -> Bool {
+    let start = payload.withUnsafeBytes { Array($0.lazy.filter { $0 > 0x20 }.prefix(2)) }
+    return ["{", "[{", "[\""].contains { (prefix: String) in start.starts(with: prefix.utf8) }
+  }
+
+  private static func firstCharacter(of payload: RawSpan) -> UInt8? {
+    payload.withUnsafeBytes { $0.first { $0 > 0x20 } }
+  }
 
   /// Throws unless `payload` is valid for `contentType`.
   public func check(_ payload: RawSpan) throws(TextParseError) {
@@ -86,7 +106,7 @@ public struct Publisher {
 
   static func request(_ payload: Bytes, _ options: PublishOptions) -> ClientRequest {
     var request = ClientRequest(options.retain ? .put : .post, RequestTarget.topicPath(options.topic))
-    request.headers.append(("Content-Type", options.contentType))
+    request.headers.append(("Content-Type", options.contentType(of: payload.bytes)))
     if let type = options.eventType { request.headers.append(("Tidings-Event", type)) }
     if let key = options.idempotencyKey { request.headers.append(("Idempotency-Key", key)) }
     if let span = options.timeToLive { request.headers.append(("Tidings-TTL", span)) }

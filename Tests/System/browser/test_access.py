@@ -75,7 +75,7 @@ class AccessTests(BrowserTestCase):
         page.until('!document.getElementById("access").hidden')
         for user, action, topic, answer in [
             ("ann", "subscribe", "orders/42", "Yes: line 1 allows 'subscribe orders/#'"),
-            ("ann", "publish", "orders/42", "No: no rule allows it, but the user's token or a grant might"),
+            ("ann", "publish", "orders/42", "Unknown: no rule allows it, but the user's token or a grant might"),
             ("root", "admin", "", "Yes: line 3"),
             ("ann", "subscribe", "orders/#/a", "'orders/#/a' is not a filter"),
         ]:

@@ -56,8 +56,8 @@ class TestWithUsers(unittest.TestCase):
     def set_users(self, *names):
         self.replace("users", "".join(f"{name}:{HASH}\n" for name in names))
 
-    def token(self, user):
-        return create_token(self.secret.encode(), user, 600)
+    def token(self, user, **claims):
+        return create_token(self.secret.encode(), user, 600, **claims)
 
     def bearer(self, user):
         return {"Authorization": f"Bearer {self.token(user)}"}

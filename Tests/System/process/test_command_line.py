@@ -398,6 +398,29 @@ class CommandTests(unittest.TestCase):
         self.assertEqual(code, 1)
         self.assertIn("newest offset", err)
 
+    def test_json_is_sent_as_json(self):
+        """`pub` sends objects and arrays as JSON, and warns if it sends something as text that looks like JSON"""
+
+        def publish(topic, *arguments, **more):
+            code, _, warning = self.run_here("pub", f"kind/{topic}", *arguments, **more)
+            self.assertEqual(code, 0, warning)
+            events = self.node.json(f"/v1/events?topic=kind/{topic}&since=earliest")["events"]
+            return [event["data"] for event in events if "data" in event], warning
+
+        self.assertEqual(publish("object", '{"price":77}'), ([{"price": 77}], ""))
+        self.assertEqual(publish("input", input=" [1,\n2]\n"), ([[1, 2]], ""))
+        self.assertEqual(publish("text", "[1]", "--content-type", "text/plain"), (["[1]"], ""))
+        self.assertEqual(publish("log", "-", input='[INFO] up\n42\n{"a":1}\n'), (["[INFO] up", "42", {"a": 1}], ""))
+        data, warning = publish("unquoted", "{price:77}")
+        self.assertEqual(data, ["{price:77}"])
+        self.assertIn("the message is not valid JSON, so it was published as text", warning)
+        data, warning = publish("lines", "-", input='{}\n{"a":\n{"b":\n')
+        self.assertEqual(data, [{}, '{"a":', '{"b":'])
+        self.assertEqual(re.findall(r"line \d+ is not valid JSON", warning), ["line 2 is not valid JSON"])
+        data, warning = publish("pieces", "--close", input='{"a":1}')
+        self.assertEqual("".join(data), '{"a":1}')
+        self.assertIn("--close publishes it as text", warning)
+
     def test_cursor_file(self):
         """`sub --cursor-file` resumes where it stopped"""
         with tempfile.TemporaryDirectory() as folder:

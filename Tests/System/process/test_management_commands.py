@@ -11,6 +11,7 @@ from harness import mqtt_packets as wire
 from harness.node import BINARY, free_port, until
 from harness.terminal import VARIABLES, on_terminal
 from harness.users import TestWithUsers
+from harness.websocket import WebSocket
 
 
 def run_with_answer(answer, *words):
@@ -89,6 +90,13 @@ def test_incomplete_list():
     )
     assert (done.returncode, done.stdout) == (1, "CLIENT  BEHIND\na       up to 2 messages\n")
     assert "incomplete: no answer from edge-2" in done.stderr
+
+
+def test_partial_presence():
+    """While a new leader collects the members, `presence` prints those that it has, and fails"""
+    done = run_with_answer({"topic": "a", "count": 1, "members": [{"id": "ann"}], "partial": True}, "presence", "a")
+    assert (done.returncode, done.stdout) == (1, "MEMBER\nann\n")
+    assert "may be incomplete" in done.stderr
 
 
 class ManagementTests(TestWithUsers):
@@ -204,6 +212,34 @@ class ManagementTests(TestWithUsers):
         self.assertIn("not revoked", self.tidings("revoke", "undo", "user", "d7", code=1))
         self.assertEqual(self.items("devices", "delete", "d7"), [{"deleted": "d7"}])
 
+    def test_presence(self):
+        """`presence` lists the members of a topic, and counts those of a filter"""
+        may_enter = {"subscribe": ["a/#"]}
+        for topic, name in [("a/1", "x"), ("a/1", "y"), ("a/2", "z")]:
+            socket = WebSocket(self.node.port, headers=[f"Authorization: Bearer {self.token(name, tidings=may_enter)}"])
+            self.addCleanup(socket.close)
+            socket.send({"op": "presence", "ref": 1, "topic": topic, "member": {"data": {"at": name}}})
+            until(lambda: name in [member["id"] for member in self.items("presence", topic)])
+        self.assertRegex(self.tidings("presence", "a/1"), r'DATA\nx +1 .* ago +{"at":"x"}\ny ')
+        self.assertIn("there may be more than these 1", self.tidings("presence", "a/1", "-n", "1"))
+        self.assertEqual(self.items("presence", "a/#"), [{"topic": "a/1", "count": 2}, {"topic": "a/2", "count": 1}])
+        self.assertEqual(self.tidings("presence", "a/3"), "no members found\n")
+        self.assertIn("may not", self.tidings("presence", "b/1", code=1, TIDINGS_TOKEN=self.token("ann")))
+
+    def test_explain(self):
+        """`access explain` says no only if no token could change the answer"""
+        question = ["publish", "b/1"]
+        for user in (["ann"], ["--claim", "plan=free", "ann"]):
+            for rules in ([], ["--access", str(self.folder / "rules")]):
+                answer = self.tidings("access", "explain", *rules, *user, *question, code=1)
+                self.assertRegex(answer, "^unknown whether 'ann' may publish b/1: .* the user's token")
+        self.assertIsNone(json.loads(self.tidings("access", "explain", "ann", *question, "--json", code=1))["allowed"])
+        self.assertRegex(self.tidings("access", "explain", "-", *question, code=1), "^no, ")
+        files = ["--access", str(self.folder / "rules"), "--jwt-secret-file", str(self.folder / "secret")]
+        for claims, code, answer in [({}, 1, "^no, "), ({"tidings": {"publish": ["b/#"]}}, 0, "^yes, ")]:
+            token = self.token("ann", **claims)
+            self.assertRegex(self.tidings("access", "explain", *files, "--jwt", token, *question, code=code), answer)
+
     def test_topics(self):
         """Topics, consumers and groups are listed with the worst first"""
         for topic, body in [("a/1", "x"), ("a/2", "y"), ("a/2", "z\x1b")]:
@@ -211,7 +247,8 @@ class ManagementTests(TestWithUsers):
         self.assertEqual(
             [topic["name"] for topic in self.items("topics", "list", "a/#", "--sort", "messages")], ["a/2", "a/1"]
         )
-        self.assertRegex(self.tidings("topics", "messages", "a/2"), r"PAYLOAD\n.* z\\u001b\n.* y\n$")
+        self.assertRegex(self.tidings("history", "a/2"), r"PAYLOAD\n.* z\\u001b\n.* y\n$")
+        self.assertIn("name one topic", self.tidings("history", "a/#", code=2))
         self.assertEqual(self.tidings("topics", "value", "a/2"), "z\x1b")
         for query in ("consumer=c&topic=a/%23", "group=g&topic=a/%23"):
             self.assertIn(self.node.get(f"/v1/events?{query}&wait=0", self.bearer("ann"))[0], (200, 204))

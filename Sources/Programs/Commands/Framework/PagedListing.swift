@@ -57,8 +57,24 @@ struct PagedListing {
     } else if !arguments.has("json"), end.missing.isEmpty {
       Console.printNotice("no \(noun) found")
     }
-    if end.isCut { Console.printNotice("there may be more than these \(count); --limit sets the number") }
+    if end.isCut {
+      let reason = count < limit ? "a node lists no more at once" : "--limit sets the number"
+      Console.printNotice("there may be more than these \(count); \(reason)")
+    }
+    if end.isPartial {
+      Console.show(warning: "this may be incomplete: a shard has a new leader", hint: "try again in a few seconds")
+      return ExitCode.failed
+    }
     return Output.exitCode(missing: end.missing)
+  }
+
+  /// Returns the first `width` characters of the item's field `data`: text without quotes, and other values as JSON.
+  static func data(of item: JSONValue, _ json: Bytes, width: Int) -> String {
+    guard let data = item["data"] else { return "" }
+    let start = item.range.lowerBound
+    let text = data.string ?? json.slice(data.range.lowerBound - start..<data.range.upperBound - start).text
+    let shown = text.unicodeScalars.prefix(width)
+    return String(shown) + (shown.endIndex < text.endIndex ? "…" : "")
   }
 
   static func relativeTime(_ value: JSONValue?) -> String { ValueText.relativeTime(value, at: SystemClock.wall()) }

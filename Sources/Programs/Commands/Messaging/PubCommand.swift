@@ -14,7 +14,7 @@ enum PubCommand {
     summary: "Publish one message, or one message per line of standard input.",
     options: [
       OptionDescription(
-        "content-type", "TYPE", default: PublishOptions.plainText,
+        "content-type", "TYPE", default: "JSON for a JSON object or array, else text",
         "content type; with a JSON type, the message must be valid JSON"),
       OptionDescription("type", "NAME", "event type"),
       OptionDescription("property", "NAME=VALUE", "a property of the message, such as traceparent; can be repeated"),
@@ -44,10 +44,13 @@ enum PubCommand {
         + "the command retries, and nothing is lost or duplicated."
     ],
     examples: [
-      "tidings pub orders/42 '{\"state\":\"paid\"}' --content-type application/json",
+      "tidings pub orders/42 '{\"state\":\"paid\"}'",
       "seq 1000 | tidings pub numbers -",
       "make 2>&1 | tidings pub builds/42 - --close", "model | tidings pub runs/42 --close",
     ])
+
+  private static let contentTypeHint =
+    "add --content-type application/json to refuse invalid JSON, or --content-type text/plain if you mean text"
 
   static func run(_ arguments: Arguments) throws -> Int32 {
     if arguments.has("events") { return try publishEvents(arguments) }
@@ -60,7 +63,7 @@ enum PubCommand {
       guard arguments.operands.count == 1 else {
         throw UsageError("--clear takes no message", hint: "leave out the message, or --clear")
       }
-      try show(Publisher(client: client).clear(options), arguments)
+      try show(Publisher(client: client).clear(options), as: nil, arguments)
       return ExitCode.ok
     }
     if arguments.operands.count == 2, arguments.operands[1] == "-" {
@@ -71,14 +74,18 @@ enum PubCommand {
       return try publishInput(client, options, arguments, dividesLines: false)
     }
     let message = try readMessage(arguments)
+    let contentType = options.contentType(of: message.bytes)
     do throws(TextParseError) {
       if !message.isEmpty || !options.closesTopic { try options.check(message.bytes) }
     } catch {
       throw UsageError(
-        "--content-type \(options.contentType): the message is \(error)",
+        "--content-type \(contentType): the message is \(error)",
         hint: "correct the message, or leave out --content-type")
     }
-    try show(Publisher(client: client).publish(message, options), arguments)
+    try show(Publisher(client: client).publish(message, options), as: message.isEmpty ? nil : contentType, arguments)
+    if options.contentType == nil, contentType != PublishOptions.json, PublishOptions.looksLikeJSON(message.bytes) {
+      Console.show(warning: "the message is not valid JSON, so it was published as text", hint: contentTypeHint)
+    }
     return ExitCode.ok
   }
 
@@ -90,7 +97,7 @@ enum PubCommand {
       throw UsageError("'\(topic)': \(error)")
     }
     var options = PublishOptions(topic: topic)
-    options.contentType = try header("content-type", arguments) ?? options.contentType
+    options.contentType = try header("content-type", arguments)
     options.eventType = try header("type", arguments)
     options.idempotencyKey = try header("key", arguments)
     options.ifMatch = try header("if-match", arguments)
@@ -174,6 +181,15 @@ enum PubCommand {
     ) { failure in
       Console.printNotice("tidings: \(dividesLines ? "line" : "piece") \(failure.line): \(failure.reason)")
     }
+    publisher.onJSONSentAsText = { line in
+      if dividesLines {
+        Console.show(warning: "line \(line) is not valid JSON, so it is published as text", hint: contentTypeHint)
+      } else {
+        Console.show(
+          warning: "the input looks like JSON, but --close publishes it as text while it arrives",
+          hint: "add --content-type application/json to publish it as one JSON message")
+      }
+    }
     let summary = try publisher.run()
     if options.closesTopic, summary.failed == 0 {
       var last = options
@@ -193,12 +209,13 @@ enum PubCommand {
     return summary.failed == 0 ? ExitCode.ok : ExitCode.failed
   }
 
-  private static func show(_ response: ClientResponse, _ arguments: Arguments) throws {
+  private static func show(_ response: ClientResponse, as contentType: String?, _ arguments: Arguments) throws {
     if arguments.has("json") {
       Console.print(response.body.text + (response.body.text.hasSuffix("\n") ? "" : "\n"))
     } else if Console.isTerminal, !response.body.isEmpty {
       let document = try JSONValue(parsing: response.body.bytes)
-      let what = document["duplicate"]?.boolean == true ? "already published" : "published"
+      let published = contentType.map { "published as \($0.prefix { $0 != ";" })" } ?? "published"
+      let what = document["duplicate"]?.boolean == true ? "already published" : published
       if let cursor = document["cursor"]?.string {
         Console.print(TerminalText("\(what): \(cursor)", .dim) + .lineBreak)
       }

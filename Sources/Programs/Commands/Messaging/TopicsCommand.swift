@@ -11,14 +11,12 @@ enum TopicsCommand {
     .init("messages"), .init("bytes", as: "size", ValueText.size), .init("rate", ValueText.rate),
     .init("updated", PagedListing.relativeTime),
   ]
-  /// The most characters of a payload that a table shows.
-  private static let payloadWidth = 200
 
   static var command: Command {
     let sort = OptionDescription(
       "sort", "ORDER", default: "name", "'name', or the highest 'rate', 'messages' or 'bytes' first")
     return Command(
-      "topics", "list topics and their messages; close and delete topics",
+      "topics", "list, close and delete topics",
       about: "List topics, show what they store, close and delete them.",
       actions: [
         Action("list", "[FILTER…]", options: PagedListing.options + [sort]) { arguments, filters in
@@ -32,13 +30,6 @@ enum TopicsCommand {
           let listing = PagedListing(
             path: "/v1/cluster/tree", noun: "topics", columns: [.init("name"), .init("topics")] + numbers)
           return try listing.print(arguments, [("prefix", prefix)])
-        },
-        Action("messages", "TOPIC", options: [PagedListing.limit]) { arguments, topics in
-          let columns: [PagedListing.Column] = [
-            .init("time"), .init("position"), .init("type"), .init(heading: "payload", cell: payload),
-          ]
-          return try PagedListing(path: "/v1/history", noun: "messages", columns: columns, shape: .history).print(
-            arguments, [("topic", topics[0])])
         },
         Action("value", "TOPIC", run: printValue),
         Action("close", "TOPIC") { arguments, topics in
@@ -55,20 +46,12 @@ enum TopicsCommand {
         "'tidings clients --topic TOPIC' lists the subscribers of a topic.",
       ],
       examples: [
-        "tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics messages orders/42",
+        "tidings topics --sort rate -n 10", "tidings topics tree sensors", "tidings topics value orders/42",
         "tidings topics delete 'users/42/#' --dry-run",
       ])
   }
 
   private static func ifTrue(_ value: JSONValue?) -> String { value?.boolean == true ? "yes" : "" }
-
-  private static func payload(_ event: JSONValue, _ json: Bytes) -> String {
-    guard let data = event["data"] else { return event["data_base64"] == nil ? "" : "(binary)" }
-    let start = event.range.lowerBound
-    let text = data.string ?? json.slice(data.range.lowerBound - start..<data.range.upperBound - start).text
-    let shown = text.unicodeScalars.prefix(payloadWidth)
-    return String(shown) + (shown.endIndex < text.endIndex ? "…" : "")
-  }
 
   private static func printValue(_ arguments: Arguments, _ topics: [String]) throws -> Int32 {
     let response = try NodeConnection.client(arguments).send(.get, RequestTarget.topicPath(topics[0]))

@@ -581,8 +581,8 @@ explain.addEventListener("submit", async (event) => {
   event.preventDefault();
   const question = Object.fromEntries(new FormData(explain));
   const { allowed, reason, message: detail } = await request("GET", "/v1/access", question).catch((error) => error);
-  byId("explained").className = `said ${allowed ? "good" : "bad"}`;
-  say(byId("explained"), detail ?? `${allowed ? "Yes" : "No"}: ${reason}`);
+  byId("explained").className = `said ${allowed === null ? "" : allowed ? "good" : "bad"}`;
+  say(byId("explained"), detail ?? `${allowed === null ? "Unknown" : allowed ? "Yes" : "No"}: ${reason}`);
 });
 
 listen();
