@@ -17,6 +17,12 @@ extension SharedGroup {
     leases[name.position].flatMap { $0.attempt == name.attempt && !$0.hasFailed ? $0 : nil }
   }
 
+  /// Whether an MQTT client has the message. The message returns to the queue when that client disconnects, so it must
+  /// not get a lease before.
+  func isHeld(_ position: Position) -> Bool {
+    memberships.contains { $0.held[position.offset].map(self.position(of:)) == position }
+  }
+
   func add(_ lease: WorkerLease, at position: Position) {
     precondition(leases[position] == nil && !lease.hasFailed, "a job has one lease, which begins with an attempt")
     leases[position] = lease

@@ -88,7 +88,7 @@ extension GroupService {
       }
       let position = edge.shardMap.position(shard, job.name.position.offset)
       let earlier = group.leases[position]
-      guard earlier?.hasFailed != true,
+      guard earlier?.hasFailed != true, !group.isHeld(position),
         (earlier?.attempt ?? group.queuedAttempt(at: position) ?? job.name.attempt) == job.name.attempt
       else {
         worker.lose(job.name, .attemptOver)

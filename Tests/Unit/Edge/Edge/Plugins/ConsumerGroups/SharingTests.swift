@@ -190,6 +190,23 @@ private struct Device {
     #expect(said == ["\(GroupOperation.release(had.reversed()))"])
   }
 
+  @Test("A worker cannot claim the message of an MQTT client, and gets it once when that client disconnects")
+  func claimOfWorker() throws {
+    let harness = try harness()
+    var device = try Device(harness, "one")
+    device.subscribe([(filter, 1)], harness)
+    let position = Position(harness.shard(of: "a/x").id, push(["job"], of: "a/x", harness)[0])
+    #expect(device.messages().map(\.payload) == ["job"])
+    let worker = try harness.connect(
+      sending: request(
+        "/v1/events?group=g&topic=a/%2B&limit=2&holding=\(position):1:a/x", "Accept: application/x-ndjson"))
+    harness.settle()
+    #expect(String(decoding: worker.takeBytes(), as: UTF8.self).contains(#""reason":"attempt-over""#))
+    device.client.close()
+    harness.settle()
+    #expect(String(decoding: worker.takeBytes(), as: UTF8.self).split(separator: #""data":"job""#).count == 2)
+  }
+
   @Test(
     "A QoS 2 message that was sent to a client is never delivered to another one, even if the client has disconnected")
   func exactlyOnce() throws {
