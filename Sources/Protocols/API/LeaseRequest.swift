@@ -23,9 +23,9 @@ public struct LeaseRequest {
 
   /// Unknown members are refused, because a misspelt `delay` must not cause a retry at once. `envelope` names the
   /// members that belong to the transport.
-  public init(_ action: Action, _ json: JSONValue, envelope: [String] = [], at edge: EdgeContext) throws(Problem) {
+  public init(_ action: Action, _ json: JSONValue, envelope: [String] = []) throws(Problem) {
     try Self.refuseMembers(of: json, besides: ["position", "attempt"] + action.members, envelope, action)
-    job = try Self.job(json, at: edge)
+    job = try Self.job(json)
     switch action {
     case .extend: change = .extend(try Self.ackWait(seconds: json["ackWait"]?.integer))
     case .retry:
@@ -36,14 +36,14 @@ public struct LeaseRequest {
   }
 
   /// Reads `{"jobs":[{"position":"3.17","attempt":1},…],"ackWait":30}`.
-  static func extensions(_ json: JSONValue, at edge: EdgeContext) throws(Problem) -> (jobs: [JobName], time: TimeSpan) {
+  static func extensions(_ json: JSONValue) throws(Problem) -> (jobs: [JobName], time: TimeSpan) {
     try refuseMembers(of: json, besides: ["jobs", "ackWait"], [], .extend)
     guard let items = json["jobs"]?.array, (1...GroupLimits.offsets).contains(items.count) else {
       throw Problem(
         .badRequest, "'jobs' must be an array of 1 to \(GroupLimits.offsets) objects with 'position' and 'attempt'.")
     }
     var jobs: [JobName] = []
-    for item in items { jobs.append(try job(item, at: edge)) }
+    for item in items { jobs.append(try job(item)) }
     return (jobs, try ackWait(seconds: json["ackWait"]?.integer))
   }
 
@@ -54,7 +54,7 @@ public struct LeaseRequest {
       String(decoding: $0, as: UTF8.self)
     }
     // A larger offset cannot be sent to a broker, and would fail the request that all workers of this edge share.
-    guard parts.count == 3, let position = try? Position(parsing: parts[0][...]), position.offset <= .largestAssigned,
+    guard parts.count == 3, let position = Position(ofEvent: parts[0]), position.offset <= .largestAssigned,
       let attempt = Int(parts[1]),
       (1...GroupLimits.attempts + 1).contains(attempt), let topic = try? Topic(parts[2])
     else {
@@ -75,8 +75,8 @@ public struct LeaseRequest {
       "Unknown member '\(unknown.name.prefix(64))'. '\(action.rawValue)' takes \(known.joined(separator: ", ")).")
   }
 
-  private static func job(_ json: JSONValue, at edge: EdgeContext) throws(Problem) -> JobName {
-    guard let position = json["position"]?.string.flatMap({ edge.position($0) }) else {
+  private static func job(_ json: JSONValue) throws(Problem) -> JobName {
+    guard let position = json["position"]?.string.flatMap(Position.init(ofEvent:)) else {
       throw Problem(.badRequest, "Name the message with the 'position' of its event, such as \"3.17\".")
     }
     return JobName(position, attempt: try attempt(json["attempt"]))

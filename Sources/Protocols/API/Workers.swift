@@ -1,5 +1,5 @@
 public import Core
-public import EdgeKit
+internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import JSON
@@ -53,7 +53,7 @@ final class Workers {
         var elements = JSONArrayReader(body.bytes, in: member.value)
         while positions.count <= GroupLimits.offsets, let element = try elements.next() {
           guard element.kind == .string,
-            let position = request.edge.position(try JSONText.string(body.bytes, element.range))
+            let position = Position(ofEvent: try JSONText.string(body.bytes, element.range))
           else {
             return request.respond(
               Problem(.badRequest, "Each of 'positions' must be the 'position' of an event, such as \"3.17\"."))
@@ -72,12 +72,12 @@ final class Workers {
       let name = try group(of: request, accepting: ["topic"]).name
       let json = try json(of: request)
       if action == .extend, json["jobs"] != nil {
-        let (jobs, time) = try LeaseRequest.extensions(json, at: request.edge)
+        let (jobs, time) = try LeaseRequest.extensions(json)
         return groups.changeLeases(
           of: jobs, .extend(time), in: name, request.client,
           then: request.onSuccess { lost in request.respond(json: { $0.array("lost", lost: lost) }) })
       }
-      let lease = try LeaseRequest(action, json, at: request.edge)
+      let lease = try LeaseRequest(action, json)
       groups.changeLease(
         of: lease.job, lease.change, in: name, request.client,
         then: request.onSuccess { _ in request.respond(.noContent) })
@@ -152,12 +152,11 @@ final class Workers {
   }
 }
 
-extension EdgeCommands {
+extension Position {
   /// Reads the `position` of an event.
-  public func position(_ text: String) -> Position? {
-    guard let positions = (try? Cursor(parsing: "v1~\(settings.cluster)~\(text)"))?.positions, positions.count == 1
-    else { return nil }
-    return positions[0]
+  public init?(ofEvent text: String) {
+    guard let position = try? Position(parsing: text[...]) else { return nil }
+    self = position
   }
 }
 

@@ -62,7 +62,7 @@ extension WebSocketSession {
   /// Acknowledges one message. The server responds only if there is an error.
   func acknowledge(_ text: String?, of worker: GroupWorker, _ id: Bytes?, _ reference: Bytes?, _ client: Client) {
     func refuse(_ error: OperationError) { sendError(client, error, id: id, reference: reference) }
-    guard let position = text.flatMap({ edge.position($0) }) else {
+    guard let position = text.flatMap(Position.init(ofEvent:)) else {
       return refuse(
         OperationError(code: "bad-request", detail: "A worker acknowledges each event with its 'position'."))
     }
@@ -80,7 +80,7 @@ extension WebSocketSession {
       guard let worker = worker(id) else {
         throw Problem(.badRequest, "'\(action.rawValue)' needs the 'id' of a subscription with 'group'.")
       }
-      let lease = try LeaseRequest(action, json, envelope: ["op", "id", "ref"], at: edge)
+      let lease = try LeaseRequest(action, json, envelope: ["op", "id", "ref"])
       service.groups.changeLease(of: lease.job, lease.change, in: worker.name, client, then: then)
     }
   }
