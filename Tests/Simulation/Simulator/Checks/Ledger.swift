@@ -248,6 +248,11 @@ struct Ledger {
       if properties["failed-webhook"] != nil {
         givenUpByWebhook.insert(position)
       } else {
+        // A failover can lower a job's attempt, but no fault may end a job before its last attempt.
+        let attempts = Int(properties["failed-attempts"]?.text ?? "") ?? 0
+        guard attempts >= SimulatedWorker.attempts else {
+          return CheckError("the group has given up message \(number) after attempt \(attempts), which is not the last")
+        }
         givenUpByGroup.append((entry.offset, number))
       }
       return nil

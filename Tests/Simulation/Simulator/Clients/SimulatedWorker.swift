@@ -5,6 +5,8 @@ internal import MQTT
 /// extends or gives back some messages without doing them, and those must reach a member again. It acknowledges others
 /// after their lease has ended. What its group gives up, it has sent again.
 struct SimulatedWorker {
+  static let attempts = 2
+
   let index: Int
 
   func poll(_ cluster: SimulatedCluster) {
@@ -12,8 +14,8 @@ struct SimulatedWorker {
     guard !cluster.isHealing else { return cluster.after(.milliseconds(200)) { poll(cluster) } }
     guard let node = cluster.randomEdge else { return cluster.after(.seconds(1)) { poll(cluster) } }
     let filter = "topic=\(SimulationPlan.encode(cluster.plan.wildcard))"
-    let target =
-      "/v1/events?group=workers&\(filter)&ackWait=2&attempts=2&wait=2&limit=\(1 + cluster.clientRandom.below(8))"
+    let limit = 1 + cluster.clientRandom.below(8)
+    let target = "/v1/events?group=workers&\(filter)&ackWait=2&attempts=\(Self.attempts)&wait=2&limit=\(limit)"
     cluster.request("GET", target, to: node) { response throws(CheckError) in
       cluster.after(.milliseconds(cluster.clientRandom.below(600))) { poll(cluster) }
       guard let response, try isSuccess(response) else { return }
