@@ -17,6 +17,7 @@ DOCS = pathlib.Path(__file__).resolve().parents[1]
 ROOT = DOCS.parent
 # The site has these files as they are. It shows all others as source code.
 PUBLISHED = (".md", ".png", ".svg", "openapi.yaml", "site/style.css")
+AGENTS_PAGE = "agents.md"
 
 # The search multiplies a page's score by the weight of the first prefix that matches its path. Other pages have 1.
 SEARCH_BOOSTS = {
@@ -169,9 +170,12 @@ def write_llms_txt(config):
     """Writes an index for language models (https://llmstxt.org), and the Markdown pages that it links to."""
     site = pathlib.Path(config["site_dir"])
     lines = [f"# {config['site_name']}", "", f"> {config['site_description']}."]
+    sections = {"Read this first": [AGENTS_PAGE]}
     for section in config["nav"]:
-        lines += ["", f"## {next(iter(section))}", ""]
-        for path in pages_in([section]):
+        sections[next(iter(section))] = [path for path in pages_in([section]) if path != AGENTS_PAGE]
+    for title, paths in sections.items():
+        lines += ["", f"## {title}", ""]
+        for path in paths:
             text = (DOCS / path).read_text()
             (site / path).write_text(text)
             lines.append(f"- [{text.splitlines()[0].removeprefix('# ')}]({path})")

@@ -1,4 +1,4 @@
-"""The tutorials and the guide on live cursors work in a browser, with their own commands."""
+"""The tutorials, the page for coding agents and the guide on live cursors work in a browser, with their own commands."""
 
 import concurrent.futures
 import json
@@ -28,7 +28,29 @@ def wait_for(url):
     until(answers, PATIENCE, url)
 
 
+def run(guide, command):
+    process, output = guide.start(command)
+    assert process.wait(PATIENCE) == 0, guide.text(output)
+
+
+def start_node(guide, command):
+    process, _ = guide.start(command.replace("tidings serve", "exec tidings serve"))
+    wait_for(f"http://127.0.0.1:{guide.port}/readyz")
+    return process
+
+
 class TutorialTests(BrowserTestCase):
+    def open_project(self, path):
+        """Saves the files of a page beside the JavaScript package. Returns the page, and its `sh` blocks."""
+        guide = self.enterContext(Document(path))
+        guide.ports[PAGE_PORT] = str(free_port())
+        guide.variables["TIDINGS_MQTT"] = "off"
+        for block in guide.blocks:
+            if block.words:
+                guide.write(block)
+        (guide.directory / "node_modules").symlink_to(javascript.install(type(self)) / "node_modules")
+        return guide, ["\n".join(block.lines) for block in guide.blocks if block.kind == "sh"]
+
     def shows(self, page, script, text):
         page.until(f"{script} === {json.dumps(text)}", PATIENCE)
 
@@ -140,30 +162,15 @@ client = Client(); client.force_login(ann); print(client.session.session_key)'""
     def test_auction(self):
         """The auction shows bids and watchers, lets one of equal bids win, and is right again after the node was killed"""
 
-        def run(command):
-            process, output = guide.start(command)
-            self.assertEqual(process.wait(PATIENCE), 0, guide.text(output))
-
-        def start_node(command):
-            process, _ = guide.start(command.replace("tidings serve", "exec tidings serve"))
-            wait_for(f"http://127.0.0.1:{guide.port}/readyz")
-            return process
-
         def bid(user):
             url = f"http://127.0.0.1:{port}/bid?user={user}&lot=lots/clock&price=200"
             with urllib.request.urlopen(url, b"", PATIENCE) as response:
                 return response.read().decode()
 
-        guide = self.enterContext(Document(TUTORIALS / "auction.md"))
-        port = guide.ports[PAGE_PORT] = str(free_port())
-        guide.variables["TIDINGS_MQTT"] = "off"
-        for block in guide.blocks:
-            if block.words:
-                guide.write(block)
-        (guide.directory / "node_modules").symlink_to(javascript.install(type(self)) / "node_modules")
-        serve, list_lots, application, withdraw = ("\n".join(each.lines) for each in guide.blocks if each.kind == "sh")
-        node = start_node(serve)
-        run(list_lots)
+        guide, (serve, list_lots, application, withdraw) = self.open_project(TUTORIALS / "auction.md")
+        port = guide.ports[PAGE_PORT]
+        node = start_node(guide, serve)
+        run(guide, list_lots)
         guide.start(application)
         wait_for(f"http://127.0.0.1:{port}/")
 
@@ -184,12 +191,61 @@ client = Client(); client.force_login(ann); print(client.session.session_key)'""
         node.kill()
         node.wait()
         self.shows(bob, banner, "Connecting… The prices may be old.")
-        start_node(serve.splitlines()[-1])
-        run(withdraw)
+        start_node(guide, serve.splitlines()[-1])
+        run(guide, withdraw)
         for page in pages:
             self.shows(page, LINES, f"Mantel clock: 200 ({winner}) Bid 210")
             self.shows(page, banner, "")
             self.assertEqual(page.console, [])
+
+    def test_agents(self):
+        """The recipe for coding agents shows what the node has, after a removal, a killed node and deleted topics"""
+
+        def as_backend(statements):
+            run(
+                guide,
+                f"""SECRET=$(cat token.secret) node --input-type=module -e 'import {{ connect, createToken }} from "tidings/server";
+                const token = await createToken(process.env.SECRET, "test", {{ manage: "team/#", subscribe: "team/#" }});
+                const tidings = connect("http://127.0.0.1:8080", {{ token }});
+                {statements}'""",
+            )
+
+        def shows(*lines):
+            self.shows(page, 'document.getElementById("view").textContent', "\n".join(lines))
+
+        guide, (serve, add_task) = self.open_project(ROOT / "docs/agents.md")
+        site = f"http://127.0.0.1:{guide.ports[PAGE_PORT]}"
+        node = start_node(guide, serve)
+        guide.start("node backend.mjs")
+        wait_for(site)
+        run(guide, add_task)
+        page = self.browser.open(f"{site}/?user=ann")
+        shows("Live", "Online: ann", "Tasks: Ship", "bob added Ship")
+        run(guide, add_task.replace("Ship", "Test"))
+        shows("Live", "Online: ann", "Tasks: Ship,Test", "bob added Ship", "bob added Test")
+        as_backend("""const [first] = await tidings.history("team/activity");
+                      await tidings.removeMessage(first.topic, first.position);""")
+        shows("Live", "Online: ann", "Tasks: Ship,Test", "bob added Test")
+
+        node.kill()
+        node.wait()
+        shows("Connecting…", "Online: ann", "Tasks: Ship,Test", "bob added Test")
+        restart = f"TIDINGS_HTTP=127.0.0.1:8080 {serve.splitlines()[-1]}"
+        # The page cannot reach the node at another port, so it misses these changes.
+        usual_port, guide.port = guide.port, free_port()
+        node = start_node(guide, restart)
+        as_backend("""const tasks = await tidings.state("team/tasks/+").whenComplete();
+                      await tidings.deleteTopic([...tasks.values.values()].find(({ data }) => data.title === "Ship").topic);
+                      await tidings.publish("team/activity", { text: "never seen" });
+                      await tidings.deleteTopic("team/activity");
+                      await tidings.publish("team/activity", { text: "a new start" });
+                      tidings.close();""")
+        node.kill()
+        node.wait()
+        guide.port = usual_port
+        start_node(guide, restart)
+        shows("Live", "Online: ann", "Tasks: Test", "a new start")
+        self.assertEqual(page.console, [])
 
     def test_cursors(self):
         """A pointer that moves 60 times a second under the guide's limits never jumps back, and ends at its last place"""

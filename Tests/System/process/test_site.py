@@ -59,9 +59,10 @@ def test_navigation(site):
 
 
 def test_llms_txt(site):
-    """llms.txt links to the Markdown of every page"""
+    """llms.txt links to the Markdown of every page, and first to the page for coding agents"""
     linked = re.findall(r"^- \[.+\]\((.+)\)$", (site / "llms.txt").read_text(), re.MULTILINE)
     assert sorted(linked) == sorted(str(path.relative_to(DOCS)) for path in DOCS.rglob("*.md"))
+    assert linked[0] == "agents.md"
     for path in linked:
         assert (site / path).read_text() == (DOCS / path).read_text()
 
