@@ -6,6 +6,7 @@ import os
 import pathlib
 import re
 import shlex
+import textwrap
 
 import pygments
 from mkdocs.structure.files import Files
@@ -18,9 +19,11 @@ ROOT = DOCS.parent
 # The site has these files as they are. It shows all others as source code.
 PUBLISHED = (".md", ".png", ".svg", "openapi.yaml", "site/style.css")
 AGENTS_PAGE = "agents.md"
+TAB = r"^<details(?: open)?><summary>(.+?)</summary>\n(.*?)^</details>$"
 
 # The search multiplies a page's score by the weight of the first prefix that matches its path. Other pages have 1.
 SEARCH_BOOSTS = {
+    "agents.md": 0.5,  # It has a line about everything, and the whole answer to nothing.
     "faq.md": 2,
     "guides/from-": 1,
     "guides/": 2,
@@ -31,6 +34,20 @@ SEARCH_BOOSTS = {
     "decisions.md": 0.2,
     "walkthrough.md": 0.2,
     "changelog.md": 0.1,
+}
+# A language's page repeats the subjects of the general guides, so it has a low weight. The words of its language are
+# its tags, which lift it above those guides if a question has one of them.
+LANGUAGE_BOOST = 0.4
+LANGUAGE_PAGES = {
+    "guides/browser.md": ["JavaScript", "TypeScript", "tidings.js"],
+    "guides/javascript-servers.md": ["Node.js", "Express", "Next.js"],
+    "guides/react-native.md": ["React Native", "Expo"],
+    "guides/python.md": ["Python"],
+    "guides/java.md": ["Java", "Kotlin", "Android"],
+    "guides/swift.md": ["Swift", "iOS"],
+    "guides/dart.md": ["Dart", "Flutter"],
+    "guides/go.md": ["Go", "Golang"],
+    "guides/other-languages.md": ["PHP", "Laravel", "Ruby", "Rails"],
 }
 
 log = logging.getLogger("mkdocs.hooks")
@@ -95,7 +112,12 @@ def on_page_markdown(markdown, page, **_):
             part = re.sub(r"^ {2,3}(?=\S)", "    ", part, flags=re.MULTILINE)
             part = re.sub(r"(\n\n(?: {4}.*\n)+)(?=- |\d+\. )", r"\1\n", part)
             parts[index] = re.sub(r"(?<=\]\()[^)\s:#]+(?=[)#])", lambda link: mark_source(link[0], page), part)
-    return "".join(parts)
+    return re.sub(TAB, convert_tab, "".join(parts), flags=re.MULTILINE | re.DOTALL)
+
+
+def convert_tab(section):
+    """GitHub has no tabs, so the pages use folded sections. Those that follow each other become one row of tabs."""
+    return f'=== "{section[1]}"\n{textwrap.indent(section[2], "    ")}'
 
 
 def name_code_block(fence):
@@ -118,6 +140,8 @@ def mark_source(link, page):
 def on_page_content(content, page, **_):
     boosts = (boost for prefix, boost in SEARCH_BOOSTS.items() if page.file.src_uri.startswith(prefix))
     page.meta["search"] = {"boost": next(boosts, 1)}
+    if tags := LANGUAGE_PAGES.get(page.file.src_uri):
+        page.meta.update(search={"boost": LANGUAGE_BOOST}, tags=tags)
     # In a table, GitHub needs a backslash before a bar, also in code.
     content = re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), content)
     content = re.sub(r'(<div class="language-console highlight")(>.*?</div>)', copy_commands, content, flags=re.DOTALL)

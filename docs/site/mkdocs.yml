@@ -16,13 +16,14 @@ plugins:
       separator: '[\s\-,:;!?=()\[\]"/]+|\.(?!\d)|\b(?:[Aa]n?|[Aa]re|[Cc]an|[Dd]o|[Dd]oes|for|[Hh]ow|[Ii]|in|[Ii]s|it|[Mm]y|of|on|[Tt]he|to|[Ww]hat|with)\b|(?<=[a-z]{3})(?<!s)(?<!http)s\b'
       fields:
         title: {boost: 5} # With the default of 1,000, any heading with one word of a question would beat its answer.
+        tags: {boost: 50} # The languages in hooks.py.
 
 theme:
   name: material
   font: false # Pages load nothing from other servers.
   logo: site/logo.svg
   favicon: site/logo.svg
-  features: [content.code.copy, navigation.sections, navigation.tabs, navigation.top, search.highlight]
+  features: [content.code.copy, content.tabs.link, navigation.sections, navigation.tabs, navigation.top, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
@@ -43,6 +44,7 @@ markdown_extensions:
       extend_pygments_lang: [{name: json5, lang: javascript}, {name: tsx, lang: typescript}]
   - pymdownx.magiclink
   - pymdownx.superfences
+  - pymdownx.tabbed: {alternate_style: true}
   - toc:
       permalink: true
       slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}} # The anchors of GitHub.

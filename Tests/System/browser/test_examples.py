@@ -488,7 +488,8 @@ class ExampleTests(BrowserTestCase):
                 if block.words and block.kind != "console":
                     (readme.directory / block.words[0]).write_text(readme.localize("\n".join(block.lines)))
             page = self.browser.open(readme.serve_page())
-            page.until('document.getElementById("messages").textContent === "Ann: Good morning"')
+            page.until('document.getElementById("chat").textContent.trim() === "Ann: Good morning"')
+            page.until('document.getElementById("prices").textContent === "prices/tea: 4"')
 
     def test_start(self):
         """The page from docs/tutorials/start.md shows earlier and new messages"""
@@ -496,14 +497,14 @@ class ExampleTests(BrowserTestCase):
             (file,) = [block for block in start.blocks if block.words == ["index.html"]]
             (start.directory / "index.html").write_text(start.localize("\n".join(file.lines)))
             commands = [command for block in start.blocks if block.kind == "console" for command, _ in block.steps()]
-            for part in ("tidings serve >node.log", "curl -sf --retry", "orders/42", "pub orders/43"):
+            for part in ("tidings serve >node.log", "status --wait", "orders/42", "orders/43"):
                 process, output = start.start(next(command for command in commands if part in command))
                 self.assertEqual(process.wait(30), 0, start.text(output))
             page = self.browser.open(start.serve_page())
             page.until(
-                'document.body.innerText.includes(`orders/42 {"cups":2}`) && document.body.innerText.includes(`orders/43 "three cups"`)'
+                'document.body.innerText.includes("orders/42 two coffees") && document.body.innerText.includes("orders/43 one tea")'
             )
             process, _ = start.start(start.command_with("pub orders/44"))
-            page.until('document.body.innerText.includes(`orders/44 "published while nobody reads"`)')
+            page.until('document.body.innerText.includes("orders/44 three cakes")')
             self.assertEqual(process.wait(30), 0)
             self.check(page)

@@ -131,7 +131,7 @@ SEARCH = """
 RESULTS = """[...document.querySelectorAll(".md-search-result__item")].slice(0, 3)
   .map((item) => [...item.querySelectorAll(":scope > a")].at(-1).href.replace(/\\?h=[^#]*/, ""))"""
 ANSWERS = {
-    "not receiving messages": "faq.html#my-page-receives-nothing",
+    "not receiving messages": "faq.html#why-is-my-page-not-receiving",
     "validate message": "faq.html#how-do-i-validate",
     "push notification offline": "faq.html#how-do-i-send-a-push-notification",
     "expo": "guides/react-native.html",
@@ -230,7 +230,7 @@ def test_code_blocks(site):
     """Code blocks are shown as code, also those with words for the tests after their type"""
     for page in pages():
         assert "<p>```" not in (site / page).read_text(), page
-    assert '<span class="filename">subscribe.py</span>' in (site / "tutorials" / "start.html").read_text()
+    assert '<span class="filename">orders.py</span>' in (site / "tutorials" / "start.html").read_text()
 
 
 def test_unlisted_page(tmp_path):

@@ -10,8 +10,8 @@ def build(folder):
     return {"swift": [build_product(folder, "Adapter")]}
 
 
-def build_product(project, product, port=8080):
-    """Builds `Adapter`, or the manual's program `Shop` for a node at this port, in the manual's package."""
+def build_product(project, product, port=8080, program=None):
+    """Builds `Adapter` or `Shop` in the guide's package. `Shop` is `program` or the guide's own, for a node at this port."""
     manual = ROOT / "docs/guides/swift.md"
     shown = {block.words[0]: "\n".join(block.lines) for block in blocks(manual) if block.words}
     # SwiftPM does not notice a new file in a dependency, unless the manifest changes too.
@@ -20,7 +20,7 @@ def build_product(project, product, port=8080):
         "Package.swift": shown["Package.swift"].replace("tidings-swift", f"{ROOT}/Sources/Clients/Swift")
         + '\npackage.targets.append(.executableTarget(name: "Adapter", dependencies: ["Tidings"]))'
         + f"\n// {sources}",
-        "Sources/Shop/main.swift": shown["main.swift"].replace(":8080", f":{port}"),
+        "Sources/Shop/main.swift": (program or shown["main.swift"]).replace(":8080", f":{port}"),
     } | {f"Sources/Adapter/{path.name}": path.read_text() for path in pathlib.Path(__file__).parent.glob("*.swift")}
     for name, text in files.items():
         path = project / name
