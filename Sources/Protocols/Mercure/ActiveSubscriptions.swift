@@ -105,7 +105,14 @@ final class ActiveSubscriptions: TopicHolder {
         json.member("type", isOfVersion1 ? "subscriptions" : "Subscriptions")
         json.array("subscriptions") { json in for row in roster.rows { json.object { Self.describe(row, to: &$0) } } }
       }
-      request.respond(.ok, type: isOfVersion1 ? "application/mercure+json" : "application/ld+json", document)
+      guard isOfVersion1 else { return request.respond(.ok, type: "application/ld+json", document) }
+      request.respond(.ok, document) { buffer in
+        let link = #"<\#(Hub.path)>; rel="mercure"; last-event-id="\#(last.text)"; type="mercure""#
+        HTTPFieldEncoder.field("Link", text: link + #"; content-type="application/json""#, into: &buffer)
+        if request.options.isCrossOrigin {
+          HTTPFieldEncoder.field("Access-Control-Expose-Headers", "Link", into: &buffer)
+        }
+      }
     }
     rosters.list(filter, request.client, then: respond)
   }

@@ -35,7 +35,7 @@ struct Claims {
     for detail in claims["authorization_details"]?.array ?? [] where detail["type"]?.string == Self.detailType {
       guard claims["exp"] != nil else { throw TopicError("a token with 'authorization_details' needs 'exp'") }
       guard let actions = detail["actions"]?.array, let topics = detail["topics"]?.array, !actions.isEmpty,
-        !topics.isEmpty
+        !topics.isEmpty, actions.allSatisfy({ $0.string != nil })
       else { throw TopicError("an authorization detail needs the lists 'actions' and 'topics'") }
       // A mistake makes the whole token invalid, also if it is about the other action.
       let matchers = try topics.map(Self.matcher)

@@ -58,7 +58,7 @@ struct Hub: ApplicationSettings {
   func requireOneShard(in edge: EdgeContext) throws(Problem) {
     guard edge.shardMap.shards(of: topics.all).count == 1 else {
       throw Problem(
-        .internalError, "A retention rule covers only a part of '\(topics.all)'. A Mercure hub needs one for all of it."
+        .internalError, "The topics '\(topics.all)' are in several shards. Restore a backup that merges them into one."
       )
     }
   }

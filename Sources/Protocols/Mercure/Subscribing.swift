@@ -24,6 +24,9 @@ struct Subscribing {
     }
     var form = try request.requestHead.query()
     if request.head.method == .query {
+      guard request.body.isEmpty || request.field(.contentType) != nil else {
+        throw Problem(.badRequest, "Send 'Content-Type: application/x-www-form-urlencoded' with the body.")
+      }
       try request.requireForm()
       let body = request.body
       try form.add(body.bytes)

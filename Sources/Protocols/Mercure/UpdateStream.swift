@@ -23,6 +23,7 @@ final class UpdateStream: ClientProtocol {
     request.beginStream { buffer in
       HTTPResponseEncoder.contentType("text/event-stream", into: &buffer)
       HTTPFieldEncoder.field("Cache-Control", "private, no-cache, no-store", into: &buffer)
+      HTTPFieldEncoder.field("Incremental", "?1", into: &buffer)
       request.options.appendCrossOrigin(exposing: "Last-Event-ID, Mercure-Last-Event-ID", into: &buffer)
       guard let lastEventID else { return }
       HTTPFieldEncoder.field("Last-Event-ID", bytes: lastEventID.bytes, into: &buffer)

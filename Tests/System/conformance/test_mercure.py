@@ -432,7 +432,10 @@ class MercureTest(NodeTest):
             return self.subscribe(headers, match=channel, match_urlpattern=f"{pattern}/:subscriber"), headers
 
         (ann, headers), (bob, _) = join("ann"), join("bob")
-        listed = self.node.json(f"{SUBSCRIPTIONS}/exact/{quoted(channel)}", headers)["subscriptions"]
+        response = self.fetch("GET", f"{SUBSCRIPTIONS}/exact/{quoted(channel)}", headers)
+        listed, last = (json.loads(response.body)[name] for name in ("subscriptions", "last_event_id"))
+        self.assertEqual(response["Content-Type"], "application/json")
+        self.assertIn(f'<{PATH}>; rel="mercure"; last-event-id="{last}"', response["Link"])
         listed.sort(key=lambda each: each["payload"]["user_id"])
         self.assertEqual(
             [(each["match"], each["match_type"], each["payload"]["user_id"]) for each in listed],
@@ -530,6 +533,9 @@ class MercureTest(NodeTest):
 
     def test_only_event_streams(self):
         self.assert_problem(fetch(self.port, "GET", f"{PATH}?topic=a", {"Accept": "application/json"}), 406)
+
+    def test_query_needs_a_content_type(self):
+        self.assertEqual(self.node.request("QUERY", PATH, "match=a")[0], 400)
 
     def test_bad_subscriptions(self):
         """A bad selector or token is refused with its reason, which administrators see too."""
