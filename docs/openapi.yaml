@@ -1424,7 +1424,7 @@ paths:
                   version: {type: integer}
                   settings:
                     type: object
-                    required: [retention, topic-retention, unstored, max-message, replicas, replace-after, durability]
+                    required: [retention, topic-retention, unstored, presence-events, max-message, replicas, replace-after, durability]
                     additionalProperties: {type: string}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -1455,6 +1455,7 @@ paths:
                 retention: {type: string}
                 topic-retention: {type: [string, array], items: {type: string}}
                 unstored: {type: [string, array], items: {type: string}}
+                presence-events: {type: [string, array], items: {type: string}}
                 max-message: {type: [string, integer]}
                 replicas: {type: [string, integer]}
                 replace-after: {type: string}

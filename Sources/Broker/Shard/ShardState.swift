@@ -93,9 +93,7 @@ public struct ShardState {
     leases.apply(record, &topics)
     if record.isSilent {
       nonMessages.append(offset)
-      if let filter = GapMark.filter(in: record) {
-        gapMarks.add(GapMarks.Entry(offset: offset, disguisedFilter: DeletedTopics.disguise(filter)))
-      }
+      if let filter = GapMark.filter(in: record) { gapMarks.add(filter, at: offset) }
     } else {
       if record.timeToLiveMilliseconds != 0 { noteIfOutlivedByValue(record) }
       topics.apply(record)

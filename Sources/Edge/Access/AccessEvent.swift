@@ -8,8 +8,8 @@ public struct AccessEvent: Sendable, Hashable {
   public static let clientsTopic = EventTopics.clients
   /// The dead-letter queue: the topic of the messages that could not be delivered.
   public static let failuresTopic = EventTopics.failures
-  /// The topics that administrators may read, and that a backup has.
-  public static let administrativeTopics = [topic, clientsTopic, failuresTopic]
+  /// The filters of the system topics that administrators may read, and that a backup has.
+  public static let administrativeTopics = [topic, clientsTopic, failuresTopic, EventTopics.presence.description]
 
   /// The event type of the message.
   public enum Kind: String, Sendable {

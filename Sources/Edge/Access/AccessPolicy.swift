@@ -198,7 +198,7 @@ extension Permissions {
       case .limit, .sharedLimit: break
       }
     }
-    // Administrators may subscribe to the audit log, the events of clients and the dead letters.
+    // Administrators may subscribe to the audit log, the events of clients and of presence, and the dead letters.
     if privileges.contains(.admin) { subscribe += AccessEvent.administrativeTopics }
     self.init(
       publish: publish, subscribe: subscribe, manage: manage, enterAsAnyone: enterAsAnyone, stamp: stamp,

@@ -66,8 +66,12 @@ final class Authority: NodeAuthority {
 
   func markGap(for filter: Filter, in shard: ShardID, by client: Client) -> UInt32 {
     let number = edge.requestNumbers.next()
-    edge.publishing.enqueue(gapMark: filter, in: shard, edge.ticket(number, of: client.connection))
+    markGap(for: filter, in: shard, edge.ticket(number, of: client.connection))
     return number
+  }
+
+  func markGap(for filter: Filter, in shard: ShardID, _ ticket: Ticket) {
+    edge.publishing.enqueue(gapMark: filter, in: shard, ticket)
   }
 
   func attribute(_ message: inout NewMessage, to owner: Owner) { message.owner = owner }

@@ -129,6 +129,9 @@ public enum ServeOption {
     Option(
       "unstored", "FILTER,…", .list, default: "none",
       "do not store the messages on these topics; only current subscribers receive them"),
+    Option(
+      "presence-events", "FILTER,…", .list, default: "none",
+      "store an event on $tidings/presence/TOPIC when a member joins or leaves one of these topics"),
     Option("max-message", "SIZE", .size(ClusterSettings.messageRange), default: "1MiB", "maximum size of a message"),
     Option("replicas", "COUNT", .number(ClusterSettings.replicaRange), default: "3", "replicas per shard"),
     Option(

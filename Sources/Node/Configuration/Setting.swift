@@ -11,6 +11,7 @@ package enum Setting: String, CaseIterable, Sendable {
   case replicas
   case replaceAfter = "replace-after"
   case durability
+  case presenceEvents = "presence-events"
 
   /// Shorter or smaller limits would delete messages before subscribers can read them.
   private static let shortestAge = TimeSpan.seconds(1)
@@ -21,6 +22,7 @@ package enum Setting: String, CaseIterable, Sendable {
   package var level: FormatLevel {
     switch self {
     case .retention, .topicRetention, .unstored, .maximumMessage, .replicas, .replaceAfter, .durability: .baseline
+    case .presenceEvents: .baseline
     }
   }
 
@@ -37,6 +39,7 @@ package enum Setting: String, CaseIterable, Sendable {
     case .retention: list(Self.parts(of: settings.retention))
     case .topicRetention: list(settings.rules.map(Self.text))
     case .unstored: list(settings.unstored.map(\.description))
+    case .presenceEvents: list(settings.presenceEvents.map(\.description))
     case .maximumMessage: ByteSize.text(settings.maximumMessage)
     case .replicas: "\(settings.replicas)"
     case .replaceAfter: settings.replaceAfter.text
@@ -54,7 +57,10 @@ package enum Setting: String, CaseIterable, Sendable {
         throw UsageError("\(location) needs an age or a size", hint: "add a size: forever,100GiB")
       }
     case .topicRetention: settings.rules = try Self.rules(text, at: location)
-    case .unstored: settings.unstored = try Self.unstoredTopics(text, at: location)
+    case .unstored: settings.unstored = try Self.filters(text, at: location, example: "chat/+/typing,cursors/#")
+    case .presenceEvents:
+      settings.presenceEvents = try Self.filters(
+        text, at: location, example: "rooms/+,docs/#", atMost: ClusterSettings.maximumPresenceFilterBytes)
     case .maximumMessage:
       settings.maximumMessage = try OptionValue.size(text, in: ClusterSettings.messageRange, of: location)
     case .replicas: settings.replicas = try OptionValue.number(text, in: ClusterSettings.replicaRange, of: location)
@@ -70,6 +76,7 @@ package enum Setting: String, CaseIterable, Sendable {
     case .retention: target.retention = source.retention
     case .topicRetention: target.rules = source.rules
     case .unstored: target.unstored = source.unstored
+    case .presenceEvents: target.presenceEvents = source.presenceEvents
     case .maximumMessage: target.maximumMessage = source.maximumMessage
     case .replicas: target.replicas = source.replicas
     case .replaceAfter: target.replaceAfter = source.replaceAfter
@@ -138,7 +145,7 @@ package enum Setting: String, CaseIterable, Sendable {
 
   static func rules(_ text: String, at location: String) throws(UsageError) -> [ClusterSettings.Rule] {
     var rules: [ClusterSettings.Rule] = []
-    for part in try entries(of: text, at: location) {
+    for part in try entries(of: text, at: location, atMost: ClusterSettings.maximumFilterBytes) {
       let rule = try ClusterSettings.Rule(part, at: location)
       if let earlier = rules.first(where: { $0.filter.covers(rule.filter) }) {
         throw UsageError("\(location): '\(rule.filter)' would never apply, because '\(earlier.filter)' comes before it")
@@ -148,9 +155,11 @@ package enum Setting: String, CaseIterable, Sendable {
     return rules
   }
 
-  private static func unstoredTopics(_ text: String, at location: String) throws(UsageError) -> [Filter] {
-    let hint = "write topic filters: chat/+/typing,cursors/#"
-    return try entries(of: text, at: location).map { part throws(UsageError) in
+  private static func filters(
+    _ text: String, at location: String, example: String, atMost bytes: Int = ClusterSettings.maximumFilterBytes
+  ) throws(UsageError) -> [Filter] {
+    let hint = "write topic filters: \(example)"
+    return try entries(of: text, at: location, atMost: bytes).map { part throws(UsageError) in
       guard part.utf8.first != UInt8(ascii: "$") else {
         throw UsageError("\(location): '\(part)' is reserved for the system", hint: hint)
       }
@@ -158,14 +167,12 @@ package enum Setting: String, CaseIterable, Sendable {
     }
   }
 
-  private static func entries(of text: String, at location: String) throws(UsageError) -> [String] {
+  private static func entries(of text: String, at location: String, atMost bytes: Int) throws(UsageError) -> [String] {
     let parts = text == "none" ? [] : NodeConfiguration.splitList(text)
-    guard parts.count <= ClusterSettings.maximumFilters, text.utf8.count <= ClusterSettings.maximumFilterBytes else {
+    guard parts.count <= ClusterSettings.maximumFilters, text.utf8.count <= bytes else {
       throw UsageError(
         "\(location) is too long",
-        hint:
-          "write up to \(ClusterSettings.maximumFilters) topic filters, in up to \(ClusterSettings.maximumFilterBytes) bytes"
-      )
+        hint: "write up to \(ClusterSettings.maximumFilters) topic filters, in up to \(bytes) bytes")
     }
     return parts
   }

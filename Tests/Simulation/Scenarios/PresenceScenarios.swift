@@ -122,6 +122,64 @@ struct PresenceScenarios {
       }
     }
   }
+
+  @Test(
+    "The stored joins and leaves of each member alternate and end with the truth, through reloads and killed nodes",
+    arguments: [30, 1000])
+  func presenceEvents(count: Int) {
+    scenario(with: { $0.shards = 4 }) { cluster in
+      try cluster.setPresenceEvents("r/+")
+      let (lost, other) = (cluster.edges[0], cluster.edges[1])
+      let backend = ScriptedEventSource("topic=$tidings/presence/%23&since=earliest", at: [lost, other], cluster)
+      backend.widenWindow()
+      let all = Array(0..<count)
+      func enter(_ members: [Int], at edge: SimulatedMachine) throws -> [ScriptedConnection] {
+        try cluster.enterTogether(members.map { ("m\($0)", "r/\($0 % 8)") }, at: edge)
+      }
+      // Members 0, 3, … stay. Members 1, 4, … return after each failure. Members 2, 5, … leave with their edge.
+      let (staying, returning, leaving) = (
+        all.filter { $0 % 3 == 0 }, all.filter { $0 % 3 == 1 }, all.filter { $0 % 3 == 2 }
+      )
+      for page in try enter(staying, at: lost) { page.close() }
+      _ = try enter(staying, at: other)
+      _ = try enter(returning + leaving, at: lost)
+      try cluster.retry(until: "all have joined") { backend.events.count { $0.type == "joined" } == count }
+      try cluster.wait(.seconds(11))
+
+      // The new leader must wait for the members as long as the old one would have.
+      cluster.kill(try cluster.requireLeader(ofTopic: "r/1"))
+      cluster.kill(lost)
+      try cluster.wait(.seconds(8))
+      _ = try enter(returning, at: other)
+      try cluster.retry(until: "members leave") { backend.events.count { $0.type == "left" } >= leaving.count }
+      let late = Array(leaving.prefix(5))
+      _ = try enter(late, at: other)
+      try cluster.wait(.seconds(12))
+
+      let history = try backend.presenceEvents()
+      let wrong = all.filter { member in
+        let expected = ["joined"] + (member % 3 == 2 ? ["left"] : []) + (late.contains(member) ? ["joined"] : [])
+        return history["m\(member)"] != expected
+      }
+      #expect(wrong.prefix(5).map { "m\($0): \(history["m\($0)"] ?? [])" } == [])
+    }
+  }
+
+  @Test("Members that are present join when the setting names their topic, and leave when it no longer does")
+  func changedPresenceEvents() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      let backend = ScriptedEventSource("topic=$tidings/presence/%23&since=earliest", at: cluster.edges, cluster)
+      try cluster.enter("ann", ["r/0"], at: cluster.edges[0])
+      try cluster.enter("bob", ["other"], at: cluster.edges[0])
+      try cluster.setPresenceEvents("r/+")
+      try cluster.retry(until: "ann has joined") { try backend.presenceEvents()["ann"] != nil }
+      try cluster.splitIntoEight()
+      try cluster.wait(.seconds(12))
+      #expect(try backend.presenceEvents() == ["ann": ["joined"]])
+      try cluster.setPresenceEvents("none")
+      try cluster.retry(until: "ann has left") { try backend.presenceEvents() == ["ann": ["joined", "left"]] }
+    }
+  }
 }
 
 private func ids(_ name: String, in object: String) throws -> [String] {
@@ -129,6 +187,15 @@ private func ids(_ name: String, in object: String) throws -> [String] {
 }
 
 extension ScriptedEventSource {
+  /// The types of the stored events of each member, in order.
+  fileprivate func presenceEvents() throws -> [String: [String]] {
+    var history: [String: [String]] = [:]
+    for event in events where event.type == "joined" || event.type == "left" {
+      history[try ReceivedJSON.members(of: Bytes(event.data))["id"] ?? "", default: []].append(event.type)
+    }
+    return history
+  }
+
   /// What the events have said so far.
   fileprivate func presence() throws -> (members: Set<String>, joined: [String], left: [String]) {
     try events.filter { $0.type == "tidings.presence" }.reduce(([], [], [])) { before, event in
@@ -156,6 +223,24 @@ extension SimulatedCluster {
     }
     sendPongs(through: member)
     return member
+  }
+
+  fileprivate func enterTogether(_ members: [(name: String, room: String)], at node: SimulatedMachine) throws
+    -> [ScriptedConnection]
+  {
+    let pages = members.map { _ in ScriptedConnection(to: node, self) }
+    for page in pages { page.send(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1")) }
+    try retry(until: "all pages are connected") { pages.allSatisfy { !$0.text.isEmpty } }
+    for (page, member) in zip(pages, members) {
+      page.send(WebSocketInput.frame(#"{"op":"presence","topic":"\#(member.room)","member":{"id":"\#(member.name)"}}"#))
+      sendPongs(through: page)
+    }
+    try retry(until: "all pages have entered") { pages.allSatisfy { $0.text.contains("entered") } }
+    return pages
+  }
+
+  fileprivate func setPresenceEvents(_ filters: String) throws {
+    try require(200, "POST", "/v1/settings", body: #"{"presence-events":"\#(filters)"}"#)
   }
 
   /// A pong needs no ping, so the client need not decode frames.

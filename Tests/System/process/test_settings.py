@@ -32,6 +32,7 @@ DEFAULTS = {
     "replicas": "3",
     "replace-after": "10m",
     "durability": "fsync",
+    "presence-events": "none",
 }
 OTHERS = {
     "retention": "7d,2GiB",
@@ -40,6 +41,7 @@ OTHERS = {
     "max-message": "2MiB",
     "replace-after": "1h",
     "durability": "memory",
+    "presence-events": "rooms/+",
 }
 
 

@@ -15,7 +15,7 @@ struct PluginAPITests {
     "RedisPlugin.swift": "has its own option for the size of a message",
     "Relay.swift": "publishes the rows of a database, on the topics that the operator has named",
     "RosterService.swift": "counts what a subscriber causes as an announcement; the subscriber publishes it",
-    "RosterPublisher.swift": "announces members, also when their clients have gone",
+    "RosterPublisher.swift": "announces members, also when their clients have gone, and marks what it has dropped",
     "WebhookService.swift": "reads the topics that an administrator has chosen",
   ]
 

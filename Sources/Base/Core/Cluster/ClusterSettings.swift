@@ -34,6 +34,8 @@ public struct ClusterSettings: Hashable, Sendable {
   public static let maximumFilters = 64
   /// The total size of the filters in `rules`, and again in `unstored`.
   public static let maximumFilterBytes = 4096
+  /// The total size of the filters in `presenceEvents`. They must leave room within `maximumAddedBytes`.
+  public static let maximumPresenceFilterBytes = 1024
   /// The total size of the settings that are coded with `Coder.added`, in this release or a later one.
   public static let maximumAddedBytes = 4096
   /// The maximum size of the encoded settings.
@@ -70,6 +72,8 @@ public struct ClusterSettings: Hashable, Sendable {
   public var restoredAt: WallTime?
   /// How many of the first `ancestors` this cluster replaces. A copy replaces none, and its successor only the copy.
   public var replacedCount = 0
+  /// When a member joins or leaves one of these topics, an event is stored; see `EventTopics.presence`.
+  public var presenceEvents: [Filter] = []
   /// The settings of later releases. If this node dropped them when it saves or forwards the others, a newer node could
   /// learn this version without them, and would never ask for it again.
   private var unknownAdditions: [UInt8] = []
@@ -149,6 +153,9 @@ extension ClusterSettings: Coded {
     settings.replacedCount =
       c.added(3, replacedCount == 0 ? nil : replacedCount, blank: 0) { c.number($0, atMost: Ancestor.maximumCount) }
       ?? 0
+    settings.presenceEvents =
+      c.added(4, presenceEvents.isEmpty ? nil : presenceEvents, blank: []) { c.list($0, atMost: Self.maximumFilters) }
+      ?? []
     settings.unknownAdditions = c.unknownAdditions(unknownAdditions, atMost: Self.maximumAddedBytes)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
     c.require(

@@ -248,7 +248,8 @@ public struct PublishGate {
     over state: inout ShardState
   ) -> Bool {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
-    if Topic.isSystem(record.topic) { return true }
+    // Presence events get no such exception, because clients decide how many topics they have.
+    if Topic.isSystem(record.topic), !record.isAnnouncement { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
     let limit = memory.topics
     if limit.accepts(oneOf: growth.total, besides: total - growth.total, for: tier) { return true }

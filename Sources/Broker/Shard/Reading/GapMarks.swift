@@ -22,24 +22,31 @@ struct GapMarks {
   /// Where the cluster was restored, or 0. The list never shrinks, so no mark has been forgotten while it has room.
   var restore: Offset { entries.count < Self.maximumCount ? forgottenUpTo : .zero }
 
+  /// All marks for presence events share one entry. With an entry for each room, clients could fill the list by joining
+  /// rooms, and the subscribers of all other topics would get a gap.
+  mutating func add(_ filter: Filter, at offset: Offset) {
+    let isForPresence = EventTopics.presence.covers(filter)
+    add(Entry(offset: offset, disguisedFilter: isForPresence ? EventTopics.presence : DeletedTopics.disguise(filter)))
+  }
+
   mutating func add(_ entry: Entry) {
     entries.removeAll { $0.disguisedFilter == entry.disguisedFilter }
     entries.append(entry)
     if entries.count > Self.maximumCount { forgottenUpTo = entries.removeFirst().offset }
   }
 
-  /// For each filter, its newest mark after `start`, or 0. No entry concerns system topics.
+  /// For each filter, its newest mark after `start`, or 0.
   func newest(for filters: [Filter], after start: Offset) -> [Offset] {
     var found = [Offset](repeating: forgottenUpTo > start ? forgottenUpTo : .zero, count: filters.count)
     guard newest > start else { return found }
-    let concerned = filters.indices.filter { !filters[$0].bytes.withUnsafeBytes(Topic.isSystem) }
-    let disguised = filters.map { DeletedTopics.disguise($0) }
+    // A filter for system topics keeps its `$`, so that it can overlap only the entry for presence events.
+    let disguised = filters.map { $0.bytes.withUnsafeBytes(Topic.isSystem) ? $0 : DeletedTopics.disguise($0) }
     var trie = FilterTrie()
-    for index in concerned { trie.insert(disguised[index], UInt32(index)) }
+    for index in filters.indices { trie.insert(disguised[index], UInt32(index)) }
     for entry in entries where entry.offset > start {
       var matched: [UInt32] = []
       if entry.disguisedFilter.hasWildcard {
-        matched = concerned.filter { disguised[$0].overlaps(entry.disguisedFilter) }.map { UInt32($0) }
+        matched = filters.indices.filter { disguised[$0].overlaps(entry.disguisedFilter) }.map { UInt32($0) }
       } else {
         entry.disguisedFilter.bytes.withUnsafeBytes { trie.match($0, into: &matched) }
       }

@@ -19,6 +19,8 @@ public protocol NodeAuthority: AnyObject {
   func announceInterruption(of topic: Topic, by client: Client, timeToLiveMilliseconds: UInt32)
   /// Appends a `GapMark` to one shard. Returns the number of its result. No result comes if the shard splits first.
   func markGap(for filter: Filter, in shard: ShardID, by client: Client) -> UInt32
+  /// The same for a service. The result comes to `Registry.receive`.
+  func markGap(for filter: Filter, in shard: ShardID, _ ticket: Ticket)
   /// Lets the key and the current value of a message belong to `owner`, instead of the client's present user.
   func attribute(_ message: inout NewMessage, to owner: Owner)
   /// Replaces `--max-message` for the clients of a transport, where `limit` is higher.

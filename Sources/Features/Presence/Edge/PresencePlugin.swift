@@ -13,6 +13,7 @@ public struct PresencePlugin: Plugin {
     let publisher = RosterPublisher(registry, leftOut)
     let presence = registry.add(PresenceService(registry, reporter))
     let rosters = registry.add(RosterService(registry, reporter, listings))
+    rosters.announcers[PresenceEvents.announcer] = PresenceEvents.message
     let counts = registry.add(SubscriberCountService(registry, reporter, listings))
     reporter.reported = { [unowned presence] row, rejection in
       // Members and watchers are told about a rejection. The other protocols have no way to report it.

@@ -127,7 +127,7 @@ final class PresenceFeature: ShardFeature {
     switch event {
     case .settled:
       questions.settle(after: grace)
-      if grace == .rosters { rounds.settle(table, shard) }
+      if grace != .counts { rounds.settle(table, shard) }
     case .reported: rounds.retryEarlyLists(table, shard)
     case .attached, .lost: break
     }

@@ -115,6 +115,13 @@ final class PresenceRegistry {
     if connections == 0 { rows[holding] = nil }
   }
 
+  /// Changes who announces a member that is present.
+  func report(_ row: SharedRow, announcedBy announcer: UInt8?) {
+    guard row.holding.announcer != (announcer ?? 0) else { return }
+    row.holding.announce(by: announcer)
+    reporter.set(row.holding)
+  }
+
   /// Marks the row as rejected by the leader. Its connections leave when they are next visited.
   func reject(_ row: SharedRow, for reason: Rejection.Reason) {
     row.rejection = reason

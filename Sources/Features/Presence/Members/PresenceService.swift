@@ -39,14 +39,42 @@ public final class PresenceService: TopicHolder {
   private var checks = Queue<(time: RunningInstant, client: SlotKey)>()
   /// Watchers that have missed notices, because they did not keep up.
   private var slowClients = Queue<SlotKey>()
+  /// The setting `presence-events`, as it was when the members were last compared with it.
+  private var eventFilters: [Filter]
   private var timer: TimerKey!
   private var isTimerScheduled = false
 
   init(_ plugins: Registry, _ reporter: HoldingReporter) {
     edge = plugins.edge
     registry = PresenceRegistry(reporter)
+    eventFilters = plugins.edge.clusterSettings.presenceEvents
     timer = plugins.addTimer { [unowned self] in timerFired() }
     plugins.topicHolders.append(self)
+    plugins.settingsChanged.append { [unowned self] in settingsChanged() }
+  }
+
+  // MARK: Announcements
+
+  /// A row has only one announcer. The protocol's comes first, because its clients would otherwise miss the member.
+  private func announcer(of topic: Topic) -> UInt8? {
+    if let announcer = announcerOfMembers(topic) { return announcer }
+    return PresenceEvents.areStored(for: topic, under: edge.clusterSettings) ? PresenceEvents.announcer : nil
+  }
+
+  /// Members that are present when their topic is added to `presence-events` are announced as joined, and as left when
+  /// it is removed. So a backend's list of members is complete, and keeps nobody forever.
+  private func settingsChanged() {
+    guard eventFilters != edge.clusterSettings.presenceEvents else { return }
+    eventFilters = edge.clusterSettings.presenceEvents
+    var unvisited = registry.rows.count
+    edge.jobs.loop { [self] in
+      // Backwards, because removing a row moves the last one into its place.
+      unvisited = min(unvisited, registry.rows.count) - 1
+      guard unvisited >= 0 else { return false }
+      let row = registry.rows[at: unvisited]
+      if row.holding.kind == .member { registry.report(row, announcedBy: announcer(of: row.holding.topic)) }
+      return true
+    }
   }
 
   // MARK: Access
@@ -94,7 +122,12 @@ public final class PresenceService: TopicHolder {
           "You may enter '\(topic)' only under your user name. Leave out the member's name, or ask for the permission 'enter-as-anyone'.",
           topic: topic.bytes)
       }
-      if announcerOfMembers(topic) != nil { try client.checkWriteLimit() }
+      guard let announcer = announcer(of: topic) else { continue }
+      if announcer == PresenceEvents.announcer, topic.bytes.count > PresenceEvents.longestTopic {
+        throw Problem(
+          .badRequest, "A topic with presence events can have at most \(PresenceEvents.longestTopic) bytes.")
+      }
+      try client.checkWriteLimit()
     }
     guard let presence = clients[client.key] else { return }
     let most = PresenceLimits.connectionTopics
@@ -137,9 +170,8 @@ public final class PresenceService: TopicHolder {
   {
     var member = Holding(
       kind: .member, topic: topic, key: id, value: data, since: edge.wallTime, owner: client.account.connectionOwner)
-    if let announcer = announcerOfMembers(topic) {
-      member.announces = .presence
-      member.announcer = announcer
+    member.announce(by: announcer(of: topic))
+    if member.announces != .nothing {
       // Data that grows before the member is announced reaches the log too.
       let isPaid = registry.rows[member].map { $0.rejection == nil && $0.holding.value.count >= data.count } ?? false
       if !isPaid { client.chargeForAnnouncements(of: member) }

@@ -12,20 +12,30 @@ final class RosterPublisher {
   private struct Attempt {
     var unanswered = 0
     var failure: ShardError?
+    /// The topics on which a dropped presence event has been marked as a gap.
+    var gaps: Set<Filter> = []
+  }
+
+  /// What waits for the result of a ticket.
+  private enum Record {
+    /// `gap` is the topic whose subscribers must be told if the message is dropped.
+    case announcement(ofRowOf: Owner, gap: Filter?)
+    case gapMark
   }
 
   private unowned let edge: EdgeContext
   private let node: any NodeAuthority
   /// Both are for lookups only.
   private var attempts: [Round: Attempt] = [:]
-  /// By the number of the ticket, with the owner of the row.
-  private var announcements: [UInt32: (round: Round, owner: Owner)] = [:]
+  /// By the number of the ticket.
+  private var records: [UInt32: (round: Round, record: Record)] = [:]
   private let leftOut: LeftOutRows
 
   init(_ registry: Registry, _ leftOut: LeftOutRows) {
     edge = registry.edge
     node = registry.actAsNode()
     self.leftOut = leftOut
+    registry.shardSplit.append { [unowned self] _, _ in forgetRoundsWithGaps() }
   }
 
   func publish(_ changes: [RosterChange], of shard: ShardID, with announcers: [UInt8: (Holding) -> RosterMessage?]) {
@@ -34,10 +44,9 @@ final class RosterPublisher {
     for change in changes {
       guard let message = announcers[change.row.announcer]?(change.row) else { continue }
       let ticket = edge.makePresenceTicket()
-      // It pays for the topic of the message.
-      let owner = Owner(application: change.row.application, forAnonymous: change.row.owner.tier == .anonymous)
-      let record = message.encoded(key: Bytes(owner.qualify(change.id)))
-      announcements[ticket.number] = (round, change.row.owner)
+      let record = message.encoded(key: Bytes(change.row.ownerOfAnnouncements.qualify(change.id)))
+      let gap = change.row.hasPresenceEvents ? Filter(Topic(trusting: message.topic)) : nil
+      records[ticket.number] = (round, .announcement(ofRowOf: change.row.owner, gap: gap))
       attempt.unanswered += 1
       node.publish(encoded: record.bytes, isFromServer: false, expectedHead: nil, ticket)
     }
@@ -45,23 +54,38 @@ final class RosterPublisher {
   }
 
   func receive(_ result: PublishResult) {
-    guard let (round, owner) = announcements.removeValue(forKey: result.ticket.number),
+    guard let (round, record) = records.removeValue(forKey: result.ticket.number),
       var attempt = attempts.removeValue(forKey: round)
     else { return }
     attempt.unanswered -= 1
     if case .refused(let error) = result.outcome {
-      switch error {
-      // One topic must not stop the rosters of all others.
-      case .topicClosed, .invalid, .memoryFull, .userLimitReached, .quotaExceeded, .feature:
-        if error == .memoryFull || Problem(error).limit != nil { leftOut.add() }
-        edge.record(error, ofRecordOf: owner)
-        let reason = Problem(error).detail
-        edge.node.warn(
-          "announcement-refused", "Subscribers and webhooks were not told that a client joined or left. \(reason)", [:])
-      default: attempt.failure = error
+      if case .announcement(let owner, let gap) = record, error.dropsAnnouncement {
+        reportDropped(error, ofRowOf: owner)
+        if let gap, attempt.gaps.insert(gap).inserted {
+          let ticket = edge.makePresenceTicket()
+          records[ticket.number] = (round, .gapMark)
+          attempt.unanswered += 1
+          node.markGap(for: gap, in: edge.shardMap.shard(of: gap.bytes), ticket)
+        }
+      } else {
+        attempt.failure = error
       }
     }
     continueWith(attempt, of: round)
+  }
+
+  private func reportDropped(_ error: ShardError, ofRowOf owner: Owner) {
+    if error == .memoryFull || Problem(error).limit != nil { leftOut.add() }
+    edge.record(error, ofRecordOf: owner)
+    let reason = Problem(error).detail
+    edge.node.warn(
+      "announcement-refused", "Subscribers and webhooks were not told that a client joined or left. \(reason)", [:])
+  }
+
+  /// A gap mark gets no result if its shard splits first. Its round begins again when the leader repeats it.
+  private func forgetRoundsWithGaps() {
+    attempts = attempts.filter { $0.value.gaps.isEmpty }
+    records = records.filter { attempts[$0.value.round] != nil }
   }
 
   private func continueWith(_ attempt: Attempt, of round: Round) {
@@ -69,6 +93,16 @@ final class RosterPublisher {
     guard attempt.failure == nil || attempt.failure == .diskFull else { return }
     let outcome: RosterOperation = attempt.failure == nil ? .published(round.id) : .diskFull(round: round.id)
     edge.ask(round.shard, edge.makePresenceTicket(), .presence(.roster(outcome), .forClient), paidBy: .node)
+  }
+}
+
+extension ShardError {
+  /// Whether a message with this refusal is given up. One topic or limit must not stop the rosters of all others.
+  fileprivate var dropsAnnouncement: Bool {
+    switch self {
+    case .topicClosed, .invalid, .memoryFull, .userLimitReached, .quotaExceeded, .feature: true
+    default: false
+    }
   }
 }
 

@@ -62,6 +62,7 @@ final class RosterRounds {
 
   func releaseCounts() { if isComplete { changes.releasedCounts = changes.counts.count } }
 
+  /// Called when the grace period of rosters has passed, and again for that of members.
   func settle(_ table: HoldingTable, _ shard: PresenceContext) {
     changes.uncheckedRows = shard.table.rows.all.count
     checkAnnounced(rows: 0, table, shard)
@@ -95,8 +96,10 @@ final class RosterRounds {
       if isCount { changes.releasedCounts -= 1 } else { changes.examinedCount += 1 }
       let row = wanted(isCount ? changes.counts.removeFirst() : changes.rows.removeFirst(), table)
       changes.names[named: row.name] = nil
-      let before = shard.table.rows[row]?.count ?? 0
-      guard row.count != before, row.count > 0 || isComplete, row.announces != .nothing || before > 0 else { continue }
+      let announced = shard.table.rows[row]
+      guard row.count != (announced?.count ?? 0), row.announces != .nothing || announced != nil else { continue }
+      // A row can be missing only because its client has not reconnected yet. `settle` queues it again.
+      if row.count == 0, let announced, !(isComplete && table.settled.contains(announced.kind.grace)) { continue }
       differences.append(row)
     }
     return differences
@@ -197,7 +200,7 @@ final class RosterRounds {
   {
     let announced = shard.table.rows
     func add(_ found: [Holding]) {
-      for row in found where row.announces == .presence {
+      for row in found where row.announces == .presence && !row.hasPresenceEvents {
         list.rows.append(row)
         list.bytes += PresenceLimits.listedRowBytes + row.byteCount
       }

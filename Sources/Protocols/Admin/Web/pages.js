@@ -1195,6 +1195,7 @@ const MEANINGS = {
   retention: "How long messages are kept, and how much of them, such as 7d,10GiB.",
   "topic-retention": "Retention per topic filter, such as chat/#=365d:10GiB, or none.",
   unstored: "Topics whose messages are not stored, such as chat/+/typing, or none.",
+  "presence-events": "Topics whose joins and leaves are stored on $tidings/presence/TOPIC, such as rooms/+, or none.",
   "max-message": "The size of the largest message.",
   replicas: "How many brokers store each shard.",
   "replace-after": "How long a broker can be down before others take over its replicas.",

@@ -69,6 +69,9 @@ public struct WebhookAPIPlugin: Plugin {
           "asks for connects and disconnects, which this node does not store. Start all nodes with --client-events stored."
         )
       }
+      if EventTopics.presence.covers(filter), request.edge.clusterSettings.presenceEvents.isEmpty {
+        throw problem("has none, because the setting presence-events names no topics.")
+      }
       if let unstored = request.edge.clusterSettings.unstored.first(where: {
         FilterCover.covers($0.description, filter.description)
       }) {

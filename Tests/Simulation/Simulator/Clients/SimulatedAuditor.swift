@@ -22,7 +22,7 @@ final class SimulatedAuditor: SimulatedClient {
     guard socket == nil, let id = cluster.id, let edge = cluster.randomEdge else { return }
     exchange = HTTPExchange()
     line = []
-    let topics = AccessEvent.administrativeTopics.map { "&topic=\($0)" }.joined()
+    let topics = EventTopics.all.map { "&topic=\($0)" }.joined()
     let target = "/v1/events?cursor=\(Cursor(cluster: id, positions: [Position(Self.shard, seen)]))\(topics)"
     let socket = cluster.connect(self, to: edge)
     self.socket = socket

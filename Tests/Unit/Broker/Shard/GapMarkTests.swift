@@ -31,6 +31,14 @@ struct GapMarkTests {
     #expect(try !hasGap(read, in: state(marking: [marked])))
   }
 
+  @Test func droppedPresenceEventsConcernOnlyTheirReadersHoweverManyRoomsThereAre() throws {
+    let state = try state(marking: (0...GapMarks.maximumCount).map { "$tidings/presence/rooms/\($0)" })
+    for read in ["$tidings/presence/rooms/0", "$tidings/presence/rooms/+", "$tidings/#"] {
+      #expect(try hasGap(read, in: state))
+    }
+    for read in ["rooms/0", "#", "+/presence/#", "$tidings/access"] { #expect(try !hasGap(read, in: state)) }
+  }
+
   @Test func notToThoseWhoHavePassedItOrKnowIt() throws {
     let state = try state(marking: ["a", "b"])
     #expect(try !hasGap("a", after: 1, in: state))
