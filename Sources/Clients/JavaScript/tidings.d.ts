@@ -18,6 +18,8 @@ export interface ClientOptions {
    * not allow, with up to 500 at once, and again like `token`.
    */
   grants?(topics: string[]): Grants | null | Promise<Grants | null>;
+  /** Sends the browser's cookies to a node on another origin, for `--access-cookie`. */
+  withCredentials?: boolean;
   /** The transports to try, in order. */
   transports?: readonly Transport[];
   /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */

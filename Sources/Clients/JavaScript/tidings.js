@@ -855,7 +855,7 @@ class HTTP {
       ...(!json && grants.length > 0 && { "Tidings-Grant": grants.join(",") }),
     };
     if (this.#isPathDoubtful || this.#probe) await abortable(this.#probePath(), signal);
-    const response = await exchange(`${this.origin}/${path}`, { ...init, headers, body, signal }).catch((error) => {
+    const response = await this.#exchange(path, { ...init, headers, body, signal }).catch((error) => {
       if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
       throw this.#wrongAddress(`has an untrusted TLS certificate (${error.cause.code})`);
     });
@@ -864,6 +864,10 @@ class HTTP {
     if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
       throw this.#notANode(response.status);
     throw Object.assign(errorOf(problem), delayOf(Number(response.headers.get("Retry-After"))));
+  }
+
+  #exchange(path, init) {
+    return exchange(`${this.origin}/${path}`, { ...init, ...(this.#options.withCredentials && { credentials: "include" }) });
   }
 
   #probePath() {
@@ -879,7 +883,7 @@ class HTTP {
       };
       const answered = () => finish();
       const probe = () =>
-        exchange(`${this.origin}/healthz`, { method: "HEAD", signal: scope.signal }).then(answered, answered);
+        this.#exchange("healthz", { method: "HEAD", signal: scope.signal }).then(answered, answered);
       probe();
       scope.after(secondProbeDelay, () => Array.from({ length: connectionsPerHost - 1 }, probe));
       scope.afterTimeout(probeTimeout, () => finish(new Error("the node did not respond")));

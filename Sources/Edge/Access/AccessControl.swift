@@ -5,6 +5,8 @@ public import Core
 public enum Credentials: Sendable {
   case password(user: String, password: Bytes)
   case token(Bytes)
+  /// The session cookie of the operator's application, as `name=value`. Only the application can check it.
+  case cookie(String)
   /// The handshake of an encrypted connection has proved who the client is.
   case certificate(user: String, issuedAt: WallTime, expiresAt: WallTime)
   /// See `ApplicationProof`.
@@ -96,6 +98,9 @@ public struct AccessControl: Sendable {
   public func examine(_ credentials: Credentials, at now: WallTime) -> Finding {
     switch credentials {
     case .token(let token): return examine(token, at: now)
+    case .cookie:
+      return asksApplication
+        ? .check(.application(credentials)) : .refused(SignInRefusal("This node does not accept session cookies."))
     case .application(let proven):
       guard accepts(proven.identity) else { return .refused(SignInRefusal("The key is no longer in use.")) }
       return accept(proven.identity, unlessRevoked: "Your access was revoked.")
@@ -228,6 +233,9 @@ public struct CredentialDigest: Hashable, Sendable {
     case .token(let token):
       message.append(littleEndian: UInt64.max)
       message.append(token)
+    case .cookie(let cookie):
+      message.append(littleEndian: UInt64.max - 3)
+      message.append(text: cookie)
     case .application(let proven):
       message.append(littleEndian: UInt64.max - 2)
       for part in proven.parts {

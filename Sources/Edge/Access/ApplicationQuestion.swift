@@ -6,6 +6,7 @@ internal import JSON
 /// ```
 ///   POST {"user":"ann","password":"…"}   ─▶   200 {"sub":"ann","tidings":{"subscribe":["orders/#"]}}   Cache-Control: max-age=60
 ///   POST {"token":"…"}                   ─▶   401 or 403
+///   POST {} with Cookie: sessionid=…
 /// ```
 public enum ApplicationQuestion {
   /// How long an answer is cached if it has no `max-age`.
@@ -17,7 +18,7 @@ public enum ApplicationQuestion {
   static let maximumBytes = TokenVerifier.maximumBytes
 
   /// The body of the request, or nil if the application need not be asked: the credentials are too large, are not
-  /// UTF-8, or are neither a password nor a token.
+  /// UTF-8, or are not a password, a token or a cookie.
   public static func body(for credentials: Credentials) -> Bytes? {
     switch credentials {
     case .password(let user, let password):
@@ -29,8 +30,14 @@ public enum ApplicationQuestion {
     case .token(let token):
       guard let text = text(token) else { return nil }
       return Bytes.object { $0.member("token", text) }
+    case .cookie(let cookie): return cookie.utf8.count <= maximumBytes ? Bytes("{}") : nil
     case .certificate, .application: return nil
     }
+  }
+
+  /// A cookie is sent as a browser would send it, so that the application's framework finds the session by itself.
+  public static func headers(for credentials: Credentials) -> [(name: String, value: String)] {
+    if case .cookie(let cookie) = credentials { [(name: "Cookie", value: cookie)] } else { [] }
   }
 
   private static func text(_ bytes: Bytes) -> String? {
@@ -44,7 +51,9 @@ public enum ApplicationQuestion {
   ) -> CredentialResult {
     switch status {
     case 200: break
-    case 401, 403: return .refused("The application has refused the name, the password or the token.")
+    case 401, 403:
+      if case .cookie = credentials { return .refused("The application has refused the session cookie.") }
+      return .refused("The application has refused the name, the password or the token.")
     default: return .unavailable("it answered with status \(status)")
     }
     var identity: Identity
@@ -58,6 +67,11 @@ public enum ApplicationQuestion {
       if case .password = credentials, claims["sub"] == nil {
         return .unavailable("its answer has no 'sub' with the name of the user")
       }
+      // Frameworks also give sessions to visitors who have not logged in. Without a name, such a visitor would count
+      // as a user, and its account would be named after a hash of the cookie.
+      if case .cookie = credentials, claims["sub"] == nil {
+        return .unavailable("its answer about a cookie has no 'sub' with the name of the user")
+      }
       // Some applications report an error with the status 200.
       guard claims["sub"] != nil || claims["tidings"] != nil else {
         return .unavailable("its answer has neither 'sub' nor 'tidings'")
@@ -70,6 +84,8 @@ public enum ApplicationQuestion {
       identity.isFromToken = true
       if identity.user == nil { identity.tokenDigest = Identity.digest(of: token.array) }
     }
+    // Revocations treat a session like a token.
+    if case .cookie = credentials { identity.isFromToken = true }
     return .accepted(identity, validFor: min(max(maximumAge ?? defaultAge, minimumAge), ApplicationQuestion.maximumAge))
   }
 }

@@ -53,6 +53,17 @@ public struct OriginPolicy: Sendable, Hashable {
     if case .allowed(let value) = decide(origin: origin, host: host) { value != "*" } else { false }
   }
 
+  /// Whether the list contains `*`.
+  public var allowsAnyOrigin: Bool { rules.contains(.any) }
+
+  /// Whether the list has exactly this origin. A rule with a wildcard, or `loopback`, does not count.
+  public func names(_ origin: String) -> Bool { WebOrigin(origin).map { rules.contains(.exact($0)) } ?? false }
+
+  /// Whether the origin has the host and port of a `Host` header. The caller must compare the scheme.
+  public static func isOwn(_ origin: String, host: String) -> Bool {
+    WebOrigin(origin)?.isSameOrigin(asHostHeader: host) ?? false
+  }
+
   private static func rule(_ text: String) throws(TextParseError) -> Rule {
     if text == "*" { return .any }
     if text == "loopback" { return .loopback }

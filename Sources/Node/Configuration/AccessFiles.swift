@@ -10,6 +10,8 @@ package struct AccessFiles: Sendable {
   package var audience: String?
   /// The URL of the operator's application.
   package var application: String?
+  /// The name of the application's session cookie.
+  package var cookie: String?
 
   package init() {}
 

@@ -24,6 +24,7 @@ extension NodeConfiguration {
     case "jwt-secret-file": access.tokenSecret = try NodeConfiguration.fileName(text, at: location)
     case "jwt-keys": access.tokenKeys = NodeConfiguration.splitList(text)
     case "access-url": access.application = text
+    case "access-cookie": access.cookie = try NodeConfiguration.cookieName(text, at: location)
     case "jwt-issuer": access.issuer = text
     case "jwt-audience": access.audience = text
     case "certificate": certificateFiles = NodeConfiguration.splitList(text)
@@ -161,6 +162,15 @@ extension NodeConfiguration {
       endpoints.append(endpoint)
     }
     return endpoints
+  }
+
+  /// The error does not repeat the text, because somebody may have pasted a whole cookie with its value.
+  private static func cookieName(_ text: String, at location: String) throws(UsageError) -> String {
+    let separators = #"()<>@,;:\"/[]?={}"#.utf8
+    guard !text.isEmpty, text.utf8.allSatisfy({ $0 > 0x20 && $0 < 0x7f && !separators.contains($0) }) else {
+      throw UsageError("\(location) is not the name of a cookie", hint: "write one name without a value: sessionid")
+    }
+    return text
   }
 
   private static func origins(_ text: String, at location: String) throws(UsageError) -> OriginPolicy {

@@ -174,6 +174,19 @@ extension NodeConfiguration {
           hint: "remove --auth none, or the others")
       ]
     }
+    if access.cookie != nil, access.application == nil {
+      return [
+        UsageError(
+          "--access-cookie needs --access-url", hint: "only your application can say whose session a cookie is")
+      ]
+    }
+    if access.cookie != nil, origins.allowsAnyOrigin {
+      return [
+        UsageError(
+          "--access-cookie cannot be combined with --origins '*'",
+          hint: "name the origins of the pages that may use the cookie: --origins https://app.example.com")
+      ]
+    }
     if access.passwords != nil, access.rules == nil {
       return [
         UsageError(

@@ -37,6 +37,7 @@ extension NodeConfiguration {
   private func makePlugins(_ pluginValues: OptionValues) -> [any Plugin] {
     var httpSettings = HTTPSettings()
     httpSettings.origins = origins
+    httpSettings.applicationCookie = access.cookie
     httpSettings.hosts = hostPolicy
     httpSettings.forwardedHeader = forwardedHeader
     let clientAdmin = ClientAdminPlugin(pluginValues)

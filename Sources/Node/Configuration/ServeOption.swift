@@ -151,6 +151,10 @@ public enum ServeOption {
       "URL at which your application authenticates and authorizes the clients that the node's own passwords and keys do not cover"
     ),
     Option(
+      "access-cookie", "NAME", .text, default: "none",
+      "your application's session cookie, with which its pages sign in; the node sends the cookie to --access-url",
+      mustAgree: true),
+    Option(
       "password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
     Option("applications", "FILE", .text, default: "none", "file with the keys of Pusher and Mercure applications"),
     Option("jwt-secret-file", "FILE", .text, default: "none", "file with the secret that signs tokens (HS256)"),

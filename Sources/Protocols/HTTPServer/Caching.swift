@@ -51,6 +51,8 @@ extension Request {
     let isBehindLogin =
       !edge.isAccessEnforced && (head.fields.contains(.authorization) || head.fields.contains(.cookie))
     let isPublic = !isBehindLogin && edge.allowsAnyone(toRead: filters)
+    // After a logout or a change of user, the browser must not take the response from its own cache.
+    if !isPublic, http.settings.applicationCookie != nil, head.fields.contains(.cookie) { return .validated }
     return .messages(Caching.Messages(isPublic: isPublic, isComplete: isComplete))
   }
 }

@@ -31,6 +31,8 @@ public struct HTTPPlugin: Plugin {
 
 public struct HTTPSettings: Sendable {
   public var origins = OriginPolicy()
+  /// The name of the application's session cookie, with which its pages sign in.
+  public var applicationCookie: String?
   public var forwardedHeader = ForwardedHeader.xForwardedFor
   /// nil: the node answers to every name.
   public var hosts: HostPolicy?

@@ -79,7 +79,8 @@ extension HTTPSession {
   /// but the request can have an effect, such as moving the cursor of a consumer.
   private var isFromOtherSite: Bool { head.first(.secFetchSite).map { headSpan.text($0) == "cross-site" } ?? false }
 
-  /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.
+  /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`, or else
+  /// the application's cookie.
   func credentials(_ client: Client) -> Result<Credentials?, Problem> {
     if let authenticator = route.authenticator {
       return Result { () throws(Problem) in try authenticator(RequestHead(session: self, client: client)) }
@@ -108,17 +109,22 @@ extension HTTPSession {
     let token =
       cookieValue(SessionCookie.name(isSecure: true))
       ?? (usesHTTPS(client) ? nil : cookieValue(SessionCookie.name(isSecure: false)))
-    return .success(token.map { .token($0) })
+    return .success(token.map { Credentials.token($0) } ?? applicationCookie(client))
   }
 
-  func cookieValue(_ name: String) -> Bytes? {
-    guard let cookies = head.first(.cookie) else { return nil }
+  func cookieValue(_ name: String) -> Bytes? { cookieValues(name).first }
+
+  /// A browser can have several cookies with the same name, for different domains or paths.
+  func cookieValues(_ name: String) -> [Bytes] {
+    guard let cookies = head.first(.cookie) else { return [] }
     let start = Array("\(name)=".utf8)
+    var values: [Bytes] = []
     for part in Array(headSpan.text(cookies).utf8).split(separator: UInt8(ascii: ";")) {
       let cookie = part.drop { $0 == UInt8(ascii: " ") }
-      if cookie.count > start.count, cookie.starts(with: start) { return Bytes(Array(cookie.dropFirst(start.count))) }
+      guard cookie.count > start.count, cookie.starts(with: start) else { continue }
+      values.append(Bytes(Array(cookie.dropFirst(start.count))))
     }
-    return nil
+    return values
   }
 
   /// Whether the request is known to have come over HTTPS, which a proxy may have decrypted.

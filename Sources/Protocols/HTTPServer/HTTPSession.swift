@@ -7,7 +7,7 @@ public import HTTP
 /// - `+Connection` handles the events of the socket, and all timeouts.
 /// - `+Requests` decodes and dispatches requests.
 /// - `+Responses` sends the responses in order.
-/// - `+Access` checks the credentials of each request.
+/// - `+Access` checks the credentials of each request, and `+ApplicationCookie` when a session cookie counts.
 /// - `+Publishing` is the fast path for publishes, which needs no `Request` object.
 ///
 /// The session holds only one head, and the next head overwrites it. So a route without the trait `isPipelined` starts

@@ -229,7 +229,7 @@ export class HTTP {
       ...(!json && grants.length > 0 && { "Tidings-Grant": grants.join(",") }),
     };
     if (this.#isPathDoubtful || this.#probe) await abortable(this.#probePath(), signal);
-    const response = await exchange(`${this.origin}/${path}`, { ...init, headers, body, signal }).catch((error) => {
+    const response = await this.#exchange(path, { ...init, headers, body, signal }).catch((error) => {
       // Only Node.js says why TLS has failed.
       if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
       throw this.#wrongAddress(`has an untrusted TLS certificate (${error.cause.code})`);
@@ -240,6 +240,14 @@ export class HTTP {
     if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
       throw this.#notANode(response.status);
     throw Object.assign(errorOf(problem), delayOf(Number(response.headers.get("Retry-After"))));
+  }
+
+  /** Browsers keep separate connections for requests with cookies, so a probe needs them too. */
+  #exchange(path, init) {
+    return exchange(`${this.origin}/${path}`, {
+      ...init,
+      ...(this.#options.withCredentials && { credentials: "include" }),
+    });
   }
 
   /**
@@ -259,8 +267,7 @@ export class HTTP {
       };
       // A failure is an answer too. The request that follows reports its own.
       const answered = () => finish();
-      const probe = () =>
-        exchange(`${this.origin}/healthz`, { method: "HEAD", signal: scope.signal }).then(answered, answered);
+      const probe = () => this.#exchange("healthz", { method: "HEAD", signal: scope.signal }).then(answered, answered);
       probe();
       scope.after(secondProbeDelay, () => Array.from({ length: connectionsPerHost - 1 }, probe));
       scope.afterTimeout(probeTimeout, () => finish(new Error("the node did not respond")));

@@ -86,7 +86,7 @@ final class ApplicationClient: Sendable {
     }
     let result: CredentialResult
     do throws(WebError) {
-      let response = try client.request(json: body, headers: [])
+      let response = try client.request(json: body, headers: ApplicationQuestion.headers(for: credentials))
       result = ApplicationQuestion.result(
         status: response.status, body: response.body, maximumAge: response.maximumAge, to: credentials,
         at: machine.systemTime())

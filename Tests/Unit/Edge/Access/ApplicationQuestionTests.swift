@@ -36,6 +36,19 @@ struct ApplicationQuestionTests {
     #expect(result(#"{"sub":"ann","exp":1}"#) == "Your access has expired.")
   }
 
+  @Test("A cookie is sent as a header, needs a user, and is never taken for a token with the same text")
+  func cookies() {
+    let cookie = Credentials.cookie("session=a")
+    #expect(ApplicationQuestion.body(for: cookie)?.text == "{}")
+    #expect(ApplicationQuestion.headers(for: cookie).map { "\($0.name): \($0.value)" } == ["Cookie: session=a"])
+    #expect(ApplicationQuestion.headers(for: ann).isEmpty)
+    let key = Bytes("key")
+    #expect(CredentialDigest(cookie, key: key) != CredentialDigest(.token(Bytes("session=a")), key: key))
+    let nameless = ApplicationQuestion.result(
+      status: 200, body: Bytes(#"{"tidings":{}}"#), maximumAge: nil, to: cookie, at: now)
+    if case .accepted = nameless { Issue.record("a visitor without a name has signed in") }
+  }
+
   @Test("The application is asked only with text that can be a password or a token")
   func bodies() {
     #expect(ApplicationQuestion.body(for: ann)?.text == #"{"user":"ann","password":"secret"}"#)

@@ -238,10 +238,16 @@ final class AccessService: EdgeService, SignInCommands {
     for key in entry.connections {
       signInRefused(refusal.detail, key, user: refusal.user, from: entry.passwords.last?.attempt.source)
     }
-    refusals += entry.connections.map { (entry.startedAt + Self.refusalDelay, $0, reason) }
-    guard let access = known.removeValue(forKey: entry.digest) else { return }
-    access.end()
-    enforce(on: access.connections)
+    if let access = known.removeValue(forKey: entry.digest) {
+      access.end()
+      enforce(on: access.connections)
+    }
+    if case .application(.cookie) = entry.check {
+      // A visitor who has not logged in can have a session too, and must not wait for each read of a public topic.
+      for connection in waiting(entry) { connection.finishSignIn(.refused(reason)) }
+    } else {
+      refusals += entry.connections.map { (entry.startedAt + Self.refusalDelay, $0, reason) }
+    }
   }
 
   private func waiting(_ entry: PendingChecks.Entry) -> [Connection] {
