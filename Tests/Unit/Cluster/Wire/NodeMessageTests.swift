@@ -218,7 +218,7 @@ struct NodeMessageTests {
     let results = try encoded(.reply(edge: EdgeLoopID(1), .published(ShardID(1 as UInt16), [])))
     let beats = try encoded(.heartbeats([]))
     for (whole, at) in [(batch, 31), (results, 13), (beats, 8)] {
-      for (count, refusal) in [(UInt32.max, WireError.tooMany), (8000, .truncated)] {
+      for (count, refusal) in [(UInt32.max, WireError.tooMany), (UInt32(WireLimits.heartbeats), .truncated)] {
         var bytes = whole
         withUnsafeBytes(of: count.littleEndian) { for place in 0..<4 { bytes[at + place] = $0[place] } }
         #expect(decoded(bytes).failure == refusal)
