@@ -116,11 +116,11 @@ class DocumentationTests(unittest.TestCase):
     def test_command_line(self):
         """command-line.md lists every command and its options"""
         text = (DOCS / "reference" / "command-line.md").read_text()
-        commands = re.findall(r"^  tidings (\w+)", self.help(), re.MULTILINE)
+        commands = re.findall(r"^  tidings ([\w-]+)", self.help(), re.MULTILINE)
         self.assertIn("serve", commands)
         for command in commands:
             self.assertIn(f"## tidings {command}", text)
-        for words in [[command] for command in commands if command not in ("serve", "check", "passwd")]:
+        for words in [[command] for command in commands if command not in ("serve", "check-config", "passwd")]:
             for option in self.options(*words):
                 self.assertIn(f"`{option}", text, " ".join(words))
 

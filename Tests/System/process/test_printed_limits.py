@@ -44,6 +44,7 @@ LOADS = {
     "docs/guides/fleet.md": DEVICES,
     "docs/guides/from-mosquitto.md": DEVICES,
     "docs/guides/from-mercure.md": CHAT,
+    "docs/guides/cursors.md": CHAT,
     "docs/guides/rooms.md": CHAT,
     "docs/guides/tokens.md": CHAT,
     # A key press stores up to 1 KiB, and so does the cursor that moves with it: 20,000 keys a day.
