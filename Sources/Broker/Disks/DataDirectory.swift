@@ -31,6 +31,8 @@ public final class DataDirectory: Sendable {
   private let stored: Mutex<(number: UInt64, isCurrent: Bool)>
 
   static let shardsName = "shards"
+  /// The folder in which `tidings restore` builds the new files.
+  public static let unfinishedName = "restoring"
   /// A directory is a data directory if it has one of these files.
   public static let stateNames = StateCopies.names
   public static let lockName = DirectoryLock.name
@@ -213,6 +215,7 @@ public final class DataDirectory: Sendable {
     let ours = replaced + replaced.map { $0 + DirectoryHandle.temporarySuffix } + [lockName, keptName, "lost+found"]
     let names = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.entries.list().map(\.name) }
     if names.contains(shardsName) { throw .lostState(root.path) }
+    if names.contains(unfinishedName) { throw .unfinishedRestore(root.path) }
     if let foreignName = names.filter({ !ours.contains($0) }).min() {
       throw .notADataDirectory(root.path, holds: foreignName)
     }
@@ -234,6 +237,8 @@ public enum DataDirectoryError: Error, Hashable, Sendable {
   case inUse(String, holder: String)
   /// It contains something other than a node's data.
   case notADataDirectory(String, holds: String)
+  /// `tidings restore` is still filling it, or was interrupted.
+  case unfinishedRestore(String)
   /// This release does not support its format.
   case unsupportedFormat(String, FormatLevelError)
   /// Both copies of the state are missing or damaged.
@@ -253,6 +258,8 @@ extension DataDirectoryError: CustomStringConvertible {
       "data directory \(path) is in use by \(holder.split(separator: "\n").joined(separator: ", "))"
     case .notADataDirectory(let path, let name):
       "\(path) is not a data directory: it holds '\(name)' and no file 'state.a'; choose an empty or a new one"
+    case .unfinishedRestore(let path):
+      "the restore into \(path) has not finished; if it was interrupted, run the same restore command again"
     case .unsupportedFormat(let path, let reason): "data directory \(path) \(reason); nothing was changed"
     case .lostState(let path):
       "the files 'state.a' and 'state.b' in data directory \(path) are both missing or damaged, so the node has lost its identity and"

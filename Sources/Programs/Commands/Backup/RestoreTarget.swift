@@ -9,7 +9,7 @@ import Terminal
 final class RestoreTarget {
   /// Gets the files of a surviving broker whose own directory is the target.
   static let keptName = DataDirectory.keptName
-  private static let unfinishedName = "restoring"
+  private static let unfinishedName = DataDirectory.unfinishedName
   private static let stayingNames = ["lost+found", DataDirectory.lockName, InitRequest.fileName, unfinishedName]
 
   let path: String

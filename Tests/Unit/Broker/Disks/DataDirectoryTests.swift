@@ -106,6 +106,13 @@ import Testing
     #expect(failure(temporary.path) == nil)
   }
 
+  @Test("What an interrupted restore has left is recognized")
+  func interruptedRestore() {
+    let temporary = TemporaryDirectory()
+    write("", to: temporary.path + "/" + DataDirectory.unfinishedName)
+    #expect(failure(temporary.path) == .unfinishedRestore(temporary.path))
+  }
+
   @Test("A directory with other data is refused and not changed")
   func otherData() {
     let temporary = TemporaryDirectory()
