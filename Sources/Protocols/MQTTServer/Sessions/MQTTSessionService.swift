@@ -66,7 +66,11 @@ final class MQTTSessionService: AttachedService {
       scheduleTimer()
       if opening.expiry > 0 { session.publisher = opened.publisher }
       resumeSession(session, opened.kept, client, persistence)
-    case .failure(.quotaExceeded), .failure(.overloaded):
+    case .failure(.overloaded):
+      let detail = "The shard of the session gets more changes than it can store at the moment. Try again."
+      client.recordRefusal(.unavailable, detail)
+      rejectConnect(session, client, .serverBusy, detail)
+    case .failure(.quotaExceeded):
       let detail =
         "The quota for sessions is used up. A user can have 10 % of a shard's \(SessionTable.maximumCount) sessions or of their"
         + " memory, and 0.1 % once 75 % is in use."
