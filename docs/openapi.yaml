@@ -1460,6 +1460,7 @@ paths:
                 replicas: {type: [string, integer]}
                 replace-after: {type: string}
                 durability: {enum: [fsync, memory]}
+                edge-timeout: {type: string}
             example: {retention: "7d,10GiB", unstored: [chat/+/typing]}
       responses: &settingsResponses
         "200":
@@ -1537,7 +1538,6 @@ paths:
       description: "Only for `tidings backup --continuous`: the answer is no public interface."
       parameters:
         - {name: after, in: query, required: true, description: "Up to 64 shards, separated by commas. `0:17` reads shard 0 after offset 17, and `0:end` only finds its end.", schema: {type: string}, example: "0:end"}
-        - {name: failing, in: query, description: "The backup has stopped or is far behind. The status then has a notice for 10 minutes.", schema: {type: boolean}}
       responses:
         "200":
           description: "The entries."
@@ -2189,6 +2189,52 @@ paths:
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/cluster/backup:
+    put:
+      operationId: reportBackup
+      tags: [operate]
+      summary: Say how far the continuous backup is
+      description: "Only for `tidings backup --continuous`: this request is no public interface."
+      parameters:
+        - {name: cluster, in: query, required: true, description: The ID of the cluster that is backed up., schema: {type: string}, example: "0123456789ab"}
+        - {name: place, in: query, required: true, description: The folder or bucket., schema: {type: string}, example: "s3://backups/live"}
+        - {name: lag, in: query, description: "The age of the newest moment that can be restored, in milliseconds.", schema: {type: integer, minimum: 0}}
+        - {name: hole, in: query, description: The backup has got a hole since the last report., schema: {type: boolean}}
+      responses:
+        "200":
+          description: The backup after the request.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Backup"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    delete:
+      operationId: endBackup
+      tags: [operate]
+      summary: Stop expecting a continuous backup
+      responses:
+        "200":
+          description: The backup after the request.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Backup"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/cluster/upgrade:
     get:
       operationId: showUpgrade
@@ -3500,12 +3546,24 @@ components:
                 finished: {type: boolean}
                 waitingFor: {type: array, items: {type: string}, description: The brokers that can still have deleted data.}
                 erasedBefore: {type: [string, "null"], description: "Everything that was deleted before this time is gone. Null while a broker is erasing or down."}
+            backup: {$ref: "#/components/schemas/Backup"}
             why: {type: array, items: {type: string}}
             differences: {type: array, items: {type: string}, description: "Ignored flags, and what should be the same on all nodes but is not. They do not change `state`."}
             notices: {type: array, items: {type: string}, description: "What an operator should know, although nothing is broken."}
         nodes: {type: array, items: {$ref: "#/components/schemas/Node"}}
         shards: {type: array, items: {$ref: "#/components/schemas/Shard"}}
         totals: {$ref: "#/components/schemas/Totals"}
+    Backup:
+      type: object
+      description: The continuous backup. Missing in the status until the cluster is created.
+      required: [state, place, reaches, behindSince, lastHole]
+      additionalProperties: false
+      properties:
+        state: {enum: [current, behind, none]}
+        place: {type: [string, "null"]}
+        reaches: {type: [string, "null"], description: "All that was acknowledged before this time can be restored. Updated once a minute, and null before the first base."}
+        behindSince: {type: [string, "null"]}
+        lastHole: {type: [string, "null"], description: When the backup last found that it could not continue the log.}
     Totals:
       type: object
       required: [connections, topics, published, delivered, publishRate, deliverRate, behind, latency]

@@ -44,7 +44,7 @@ postgres:
   topics: []
 
 # The settings of the cluster: retention, topic-retention, unstored, presence-events, max-message, replicas,
-# replace-after and durability.
+# replace-after, edge-timeout and durability.
 # Every upgrade applies them, without a restart. One that is left out gets its default. Example: {retention: "7d,500MiB", replicas: 5}
 settings: {}
 # An upgrade whose settings would delete messages, or lower replicas below 3, fails, and its Job prints a code.

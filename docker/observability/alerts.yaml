@@ -263,16 +263,24 @@ groups:
           description: Subscribers have not received these messages.
 
       - alert: TidingsBackupBehind
-        # The backup lags, or does not respond, or has vanished from the targets within the last day.
+        # The nodes know of a backup that has ever worked. A node that is cut off has old news, so all must agree.
+        # If Prometheus scrapes the command too, the last two lines find a backup that has never started.
         expr: >-
-          max by (job) (tidings_backup_lag_seconds) > 60
+          (max by (job) (tidings_backup_state{state="behind"}) == 1 unless max by (job) (tidings_backup_state{state="current"}) == 1)
+          or max by (job) (tidings_backup_lag_seconds) > 60
           or max by (job) (up{job="tidings-backup"}) == 0
-          or (max by (job) (max_over_time(tidings_backup_lag_seconds[1d])) unless max by (job) (tidings_backup_lag_seconds))
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The continuous backup {{ $labels.job }} is behind or not running: see its log, and start it or repair its store"
-          description: A disaster would now lose everything since the backup stopped. Its log names the cause, such as a full store or wrong credentials. If you have removed the backup on purpose, silence this alert for a day.
+          summary: "The continuous backup of {{ $labels.job }} is behind or not running: see its log, and start it or repair its store"
+          description: A disaster would now lose everything since the backup stopped. Its log names the cause, such as a full store or wrong credentials. If you have removed the backup on purpose, run `tidings backup --end`.
+
+      - alert: TidingsBackupHole
+        expr: time() - (max by (job) (tidings_backup_last_hole_timestamp_seconds) > 0) < 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The continuous backup of {{ $labels.job }} has got a hole: run `tidings backup --verify` to see which moments can be restored"
+          description: The brokers removed entries before the backup had copied them, or a file of the backup is damaged. The command writes a new base by itself. This alert ends after an hour.
 
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)

@@ -297,7 +297,7 @@ public final class ShardReplica {
     // for ever. So in that case the replica deletes the messages that the entry would expire.
     let isStuck = role.space.blocksCommits(store, role.group)
     let hasTrimmed = maintenance.run(
-      &role.group, diskLevel: role.space.disk.level, at: role.now, wall: wall,
+      &role.group, space: role.space, at: role.now, wall: wall,
       keepFrom: { [store] in isStuck ? store.oldestNeeded(at: wall) : store.state.oldestNeeded }, into: &output)
     service.upkeep.run(hasTrimmed: hasTrimmed, into: &output)
   }

@@ -140,6 +140,9 @@ public enum ServeOption {
     Option(
       "durability", "KIND", .choice(["fsync", "memory"]), default: "fsync",
       "'fsync': messages are on disk before they are acknowledged; 'memory': faster, but a crash loses the newest"),
+    Option(
+      "edge-timeout", "TIME", .duration(ClusterSettings.edgeTimeoutRange), default: "5s",
+      "how long a node can be silent before the wills of its MQTT clients are published and its members leave"),
   ]
 
   private static let access: [Option] = [

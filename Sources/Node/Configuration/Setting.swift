@@ -12,6 +12,7 @@ package enum Setting: String, CaseIterable, Sendable {
   case replaceAfter = "replace-after"
   case durability
   case presenceEvents = "presence-events"
+  case edgeTimeout = "edge-timeout"
 
   /// Shorter or smaller limits would delete messages before subscribers can read them.
   private static let shortestAge = TimeSpan.seconds(1)
@@ -22,7 +23,7 @@ package enum Setting: String, CaseIterable, Sendable {
   package var level: FormatLevel {
     switch self {
     case .retention, .topicRetention, .unstored, .maximumMessage, .replicas, .replaceAfter, .durability: .baseline
-    case .presenceEvents: .baseline
+    case .presenceEvents, .edgeTimeout: .baseline
     }
   }
 
@@ -44,6 +45,7 @@ package enum Setting: String, CaseIterable, Sendable {
     case .replicas: "\(settings.replicas)"
     case .replaceAfter: settings.replaceAfter.text
     case .durability: settings.waitsForDisk ? "fsync" : "memory"
+    case .edgeTimeout: settings.edgeTimeout.text
     }
   }
 
@@ -68,6 +70,8 @@ package enum Setting: String, CaseIterable, Sendable {
       settings.replaceAfter = try OptionValue.duration(text, in: ServeOption.Bounds.replaceAfter, of: location)
     case .durability:
       settings.waitsForDisk = try OptionValue.choice(text, of: ["fsync", "memory"], for: location) == "fsync"
+    case .edgeTimeout:
+      settings.edgeTimeout = try OptionValue.duration(text, in: ClusterSettings.edgeTimeoutRange, of: location)
     }
   }
 
@@ -81,6 +85,7 @@ package enum Setting: String, CaseIterable, Sendable {
     case .replicas: target.replicas = source.replicas
     case .replaceAfter: target.replaceAfter = source.replaceAfter
     case .durability: target.waitsForDisk = source.waitsForDisk
+    case .edgeTimeout: target.edgeTimeout = source.edgeTimeout
     }
   }
 

@@ -10,8 +10,9 @@ public final class SessionFeature: ShardFeature {
   public typealias Push = SessionNotice
 
   public static let requirement = ShardRequirement.leading
-  /// After this time, the sessions of a lost edge are closed, and their wills become due.
-  public static let grace: TimeSpan? = .seconds(5)
+  /// After this time, the sessions of a lost edge are closed, and their wills become due. The setting
+  /// `edge-timeout` extends it.
+  public static let grace: TimeSpan? = ClusterSettings.edgeTimeoutRange.lowerBound
   public static let stored = FeatureGauge("tidings_mqtt_sessions", "MQTT sessions stored in the shard.")
   public static let connected = FeatureGauge(
     "tidings_mqtt_sessions_connected", "Stored MQTT sessions with a connected client.")

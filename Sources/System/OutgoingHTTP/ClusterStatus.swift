@@ -49,6 +49,7 @@ public enum ClusterStatus {
       lines.append(
         "  erasing: deleted data can still be on the disks of \(brokers.map(ValueText.plain).joined(separator: ", "))")
     }
+    if let backup = cluster["backup"] { lines += describe(backup: backup) }
     if let totals {
       // The sums since the start are left out. A node that stops takes its part with it, which looks like a loss.
       lines.append(
@@ -56,6 +57,21 @@ public enum ClusterStatus {
           + "\(ValueText.rate(totals["publishRate"])) published, \(ValueText.rate(totals["deliverRate"])) delivered")
     }
     return headline + .lineBreak + TerminalText(joining: lines.map { TerminalText($0) + .lineBreak })
+  }
+
+  private static func describe(backup: JSONValue) -> [String] {
+    let (place, since) = (text(backup, "place"), text(backup, "behindSince"))
+    let hole = backup["lastHole"]?.string.map { "; its last hole was found at \($0)" } ?? ""
+    switch text(backup, "state") {
+    case "current": return ["  backup: current, in \(place)\(hole)"]
+    case "behind":
+      let cause = backup["reaches"]?.string == nil ? ", and has nothing of this cluster yet" : ""
+      return [
+        "  warning: the backup in \(place) is behind since \(since)\(cause)",
+        "    see 'If the backup is behind' in docs/operate/backup.md",
+      ]
+    default: return ["  backup: none"]
+    }
   }
 
   private static func nodeTable(_ nodes: [JSONValue]) -> TextTable {

@@ -195,8 +195,13 @@ ALERTS = {
     ),
     "TidingsBackupBehind": (
         8,
-        {f"up{{{BACKUP}}}": "1x9", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1+60x9"},
-        {f"up{{{BACKUP}}}": "1x9", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 61 121 181 1x9"},
+        {f'tidings_backup_state{{{NODE},state="behind"}}': "0 1x9"},
+        {f'tidings_backup_state{{{NODE},state="behind"}}': "0 1 1 1 0x9"},
+    ),
+    "TidingsBackupHole": (
+        5,
+        {f"tidings_backup_last_hole_timestamp_seconds{{{NODE}}}": "0 0 120x9"},
+        {f"tidings_backup_last_hole_timestamp_seconds{{{NODE}}}": "0x9"},
     ),
     "TidingsDiskLow": (
         7,
@@ -264,30 +269,20 @@ MORE = [
     ),
     ("TidingsNodesMissing", 40, True, {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "1x20 0x30"}),
     ("TidingsNodesMissing", 90, False, {f"up{{{NODE}}}": "1x99", 'up{job="tidings",instance="b"}': "1x20 stale"}),
-    # The backup has never started; has crashed; has vanished with its container; has moved to a new one; was never set up.
+    # The backup has never started; cannot reach its store; is current, but one node has old news; was never set up.
     ("TidingsBackupBehind", 8, True, {f"up{{{BACKUP}}}": "0x9"}),
+    ("TidingsBackupBehind", 8, True, {f"tidings_backup_lag_seconds{{{BACKUP}}}": "1+60x9"}),
     (
         "TidingsBackupBehind",
-        9,
-        True,
-        {f"up{{{BACKUP}}}": "1 1 0x9", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 1 stale"},
-    ),
-    (
-        "TidingsBackupBehind",
-        90,
-        True,
-        {f"up{{{BACKUP}}}": "1 1 stale", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 1 stale"},
-    ),
-    (
-        "TidingsBackupBehind",
-        20,
+        8,
         False,
         {
-            f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 1 stale",
-            'tidings_backup_lag_seconds{job="tidings-backup",instance="d"}': "_x3 1x20",
+            f'tidings_backup_state{{{NODE},state="behind"}}': "1x9",
+            'tidings_backup_state{job="tidings",instance="b",state="current"}': "1x9",
         },
     ),
     ("TidingsBackupBehind", 8, False, {f"up{{{NODE}}}": "1x9"}),
+    ("TidingsBackupHole", 70, False, {f"tidings_backup_last_hole_timestamp_seconds{{{NODE}}}": "0 0 120x80"}),
 ]
 
 

@@ -152,3 +152,20 @@ def test_unread_downloads(start, memory, ends):
             page.measure()
     until(lambda: page.node.metric("tidings_memory_disconnects_total"), 30, "the node to close downloads")
     page.check()
+
+
+@pytest.mark.slow
+def test_large_sessions_leave_room_for_a_user(tmp_path):
+    """Their 256 MiB reach the log as commands, which must not count as a flood that stops all changes in the shard"""
+    filters = [(f"news/{number}/{'x' * 1000}", 1) for number in range(120)]
+    with GuardedNode(tmp_path, "--shards", "1", "--memory", "4GiB", rules="anyone subscribe news/#") as node:
+        count = 0
+        with contextlib.suppress(ConnectionError, mqtt_packets.Malformed):
+            while count < 3000:
+                with mqtt_packets.Client(node.ports["mqtt"], f"c{count}", timeout=30, session_expiry=3600) as client:
+                    client.subscribe(*filters)
+                    client.send(mqtt_packets.disconnect()).read_to_end()
+                count += 1
+        assert 2100 < count < 2300, "they have half of 512 MiB"
+        with node.device(create_token(SECRET, "ann", 600), "phone", session_expiry=3600) as user:
+            assert user.subscribe(("news/today", 1))[0] == [1]

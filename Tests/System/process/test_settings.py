@@ -33,6 +33,7 @@ DEFAULTS = {
     "replace-after": "10m",
     "durability": "fsync",
     "presence-events": "none",
+    "edge-timeout": "5s",
 }
 OTHERS = {
     "retention": "7d,2GiB",
@@ -42,6 +43,7 @@ OTHERS = {
     "replace-after": "1h",
     "durability": "memory",
     "presence-events": "rooms/+",
+    "edge-timeout": "20s",
 }
 
 

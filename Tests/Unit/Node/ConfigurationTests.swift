@@ -66,7 +66,7 @@ struct ConfigurationTests {
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
       "diagnostics": "on", "log-format": "json", "log-level": "debug", "cluster-name": "staging",
-      "bootstrap": "manual", "presence-events": "rooms/+", "access-cookie": "sessionid",
+      "bootstrap": "manual", "presence-events": "rooms/+", "access-cookie": "sessionid", "edge-timeout": "20s",
     ]
     let defaults = "\(NodeConfiguration(name: "here", loopCount: 2))"
     for option in ServeOption.table {

@@ -57,7 +57,7 @@
 {{- end }}
 {{- end }}
 {{- range $option := $given }}
-{{- if has $option (splitList " " "retention topic-retention unstored presence-events max-message replicas replace-after durability") }}
+{{- if has $option (splitList " " "retention topic-retention unstored presence-events max-message replicas replace-after durability edge-timeout") }}
 {{- fail (printf "'%s' is a setting of the cluster. Remove it from the options and extraEnv, and set settings.%s." $option $option) }}
 {{- end }}
 {{- if eq $option "config" }}

@@ -1,5 +1,5 @@
 /// The settings that must be the same on all nodes, and that can change while the nodes run. The log of shard 0 decides
-/// each change, and a higher version always wins.
+/// each change, and the newer settings always win.
 public struct ClusterSettings: Hashable, Sendable {
   /// The retention limits of one rule, or of all topics without a rule.
   public struct Limits: Hashable, Sendable {
@@ -30,6 +30,8 @@ public struct ClusterSettings: Hashable, Sendable {
 
   public static let replicaRange = 1...9
   public static let messageRange = 1024...64 << 20
+  /// A late MQTT will is recognized as outdated only for 60 s, which must include an election; see `LateWill`.
+  public static let edgeTimeoutRange = TimeSpan.seconds(5)...TimeSpan.seconds(45)
   /// The most filters in `rules`, and again in `unstored`. Each publish compares its topic with all of them.
   public static let maximumFilters = 64
   /// The total size of the filters in `rules`, and again in `unstored`.
@@ -66,6 +68,13 @@ public struct ClusterSettings: Hashable, Sendable {
   public var replaceAfter = TimeSpan.seconds(600)
   /// If false, a publish counts as stored at the end of its turn, and is synced afterwards.
   public var waitsForDisk = true
+  /// How long an edge can be silent before its clients are announced as gone.
+  public var edgeTimeout = ClusterSettings.edgeTimeoutRange.lowerBound
+  /// Nil if the cluster has never had a continuous backup, or if an operator has ended it.
+  public private(set) var backup: BackupRecord?
+  /// Counts the changes of `backup`. They leave `version` as it is. Otherwise an operator who takes a minute to confirm a
+  /// change would be told that another change came first.
+  private var backupVersion: UInt64 = 0
   /// The clusters from which this one was restored, the parent first. Only a restore changes the list.
   public var ancestors: [Ancestor] = []
   /// When `tidings restore` made this cluster. Nil if the cluster was not restored.
@@ -90,6 +99,23 @@ public struct ClusterSettings: Hashable, Sendable {
 
   /// Whether these settings only stand in for those that the broker has yet to learn. See `unknown`.
   public var areUnknown: Bool { version == 0 }
+
+  public func isNewer(than other: ClusterSettings) -> Bool {
+    (version, backupVersion) > (other.version, other.backupVersion)
+  }
+
+  public mutating func record(backup new: BackupRecord?) {
+    guard new != backup else { return }
+    backup = new
+    backupVersion &+= 1
+  }
+
+  /// These settings with the record of the backup that `other` has.
+  public func withBackup(of other: ClusterSettings) -> ClusterSettings {
+    var settings = self
+    (settings.backup, settings.backupVersion) = (other.backup, other.backupVersion)
+    return settings
+  }
 
   /// The split that creates the next shard, if one is planned and may begin. Its offset is not known yet.
   public func nextSplit(after map: ShardMap) -> ShardMap.Split? {
@@ -156,6 +182,11 @@ extension ClusterSettings: Coded {
     settings.presenceEvents =
       c.added(4, presenceEvents.isEmpty ? nil : presenceEvents, blank: []) { c.list($0, atMost: Self.maximumFilters) }
       ?? []
+    settings.backup = c.added(5, backup)
+    settings.backupVersion = c.added(6, backupVersion == 0 ? nil : backupVersion, blank: 0) { c.number($0) } ?? 0
+    let usualTimeout = Self.edgeTimeoutRange.lowerBound
+    settings.edgeTimeout =
+      c.added(7, edgeTimeout == usualTimeout ? nil : edgeTimeout, blank: .zero, time) ?? usualTimeout
     settings.unknownAdditions = c.unknownAdditions(unknownAdditions, atMost: Self.maximumAddedBytes)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
     c.require(

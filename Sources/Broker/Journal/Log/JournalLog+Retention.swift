@@ -6,6 +6,7 @@ public struct SegmentSummary: Sendable {
   public let last: Offset
   public let bytes: Int
   public let firstTime: WallTime
+  public let latestTime: WallTime
   /// The size of the entries that nobody needs once a snapshot contains their result.
   public let bookkeepingBytes: Int
 }
@@ -59,6 +60,8 @@ extension JournalLog {
 
 extension Segment {
   fileprivate var summary: SegmentSummary {
-    SegmentSummary(first: first, last: last, bytes: end, firstTime: firstTime, bookkeepingBytes: sizes.bookkeeping)
+    SegmentSummary(
+      first: first, last: last, bytes: end, firstTime: firstTime, latestTime: latestTime,
+      bookkeepingBytes: sizes.bookkeeping)
   }
 }

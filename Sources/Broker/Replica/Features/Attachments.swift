@@ -42,8 +42,8 @@ final class AttachedEdge {
   /// If an earlier leader has already done so, the edge has probably stopped, and each leadership transfer of a rolling
   /// restart would wait out the full grace period again. But that leader may have been the only broker that the edge
   /// could not reach, so the edge still gets 400 ms.
-  func isOverdue(for grace: GracePeriod, at now: RunningInstant) -> Bool {
-    !lostFor.contains(grace.tag) && now - missedAt >= (lostBefore.contains(grace.tag) ? Self.secondGrace : grace.span)
+  func isOverdue(for grace: FeatureTag, of span: TimeSpan, at now: RunningInstant) -> Bool {
+    !lostFor.contains(grace) && now - missedAt >= (lostBefore.contains(grace) ? Self.secondGrace : span)
   }
 }
 
@@ -71,12 +71,20 @@ struct Attachments {
 }
 
 extension ReplicaFeatureHost {
+  /// The setting `edge-timeout` extends the long grace periods, after which clients are announced as gone. The short ones
+  /// only move work to other edges, which should not wait.
+  private func span(of grace: GracePeriod) -> TimeSpan {
+    let usual = ClusterSettings.edgeTimeoutRange.lowerBound
+    guard grace.span >= usual else { return grace.span }
+    return .milliseconds(grace.span.milliseconds + role.store.cluster.edgeTimeout.milliseconds - usual.milliseconds)
+  }
+
   // MARK: For features
 
   func contact(with identity: EdgeIdentity, for feature: FeatureTag) -> EdgeContact {
     guard let edge = features.attachments[identity] else {
       // An edge is missing in the list if the disk was full when it attached.
-      let grace = features.graces.first { $0.grace.tag == feature }?.grace.span ?? .zero
+      let grace = features.graces.first { $0.grace.tag == feature }.map { span(of: $0.grace) } ?? .zero
       return listeningTime - features.attachments.leadsSince < grace ? .absent : .lost
     }
     guard edge.address != nil else { return edge.lostFor.contains(feature) ? .lost : .absent }
@@ -202,7 +210,7 @@ extension ReplicaFeatureHost {
       if edge.listed != edge.entry, mayPropose { list(edge) }
       if now - edge.missedAt >= Attachment.timeout { detach(edge, .electing) }
       guard edge.address == nil else { continue }
-      for (feature, grace) in features.graces where edge.isOverdue(for: grace, at: now) {
+      for (feature, grace) in features.graces where edge.isOverdue(for: grace.tag, of: span(of: grace), at: now) {
         edge.lostFor.append(grace.tag)
         tell(feature, .lost(edge.identity), after: grace)
       }
@@ -220,7 +228,7 @@ extension ReplicaFeatureHost {
     for (feature, grace) in features.graces where !isSettled(grace.tag) {
       let awaitsEdge = features.attachments.edges.contains { $0.isAwaited && !$0.lostFor.contains(grace.tag) }
       // An edge that never finishes its report must not stop the feature.
-      guard !awaitsEdge || overdue >= grace.span else { continue }
+      guard !awaitsEdge || overdue >= span(of: grace) else { continue }
       features.attachments.unsettled.removeAll { $0 == grace.tag }
       tell(feature, .settled, after: grace)
     }

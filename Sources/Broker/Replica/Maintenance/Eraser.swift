@@ -20,6 +20,8 @@ internal import Shard
 /// log is at most twice as large as its messages. If very little remains of a segment, it is joined with the segments
 /// before it.
 ///
+/// Both kinds of rewriting wait for the continuous backup; see `BackupWait`.
+///
 /// Nobody waits for a replica that is down. When it returns, it takes the leader's state instead of the erased entries.
 final class Eraser {
   private static var pauseAfterFailure: TimeSpan { .seconds(10) }
@@ -59,6 +61,9 @@ final class Eraser {
   private var range: ClosedRange<Offset>?
   /// The records that must be erased from `range`; nil if they are unknown.
   private var deleted: DeletedRecords?
+  /// The times of the oldest deletion in `range`, and of the oldest one that waits for a command. Nil if unknown, because
+  /// the state forgets the time with the command.
+  private var deletedSince: (inRange: WallTime?, waiting: WallTime?) = (nil, nil)
   /// An offset at or after the newest command. Earlier snapshots contain what was deleted, and the journal may need all
   /// entries after them when it is opened.
   private var commandOffset: Offset
@@ -101,7 +106,14 @@ final class Eraser {
   /// The offset that both snapshots must have passed before erasing can go on; nil if it does not wait for that.
   var awaitedSnapshot: Offset? { range != nil && store.snapshots.olderOffset < commandOffset ? commandOffset : nil }
 
-  var isFarBehind: Bool { store.log.bookkeepingBytes >= max(Self.mostBookkeeping, store.log.retainedBytes / 4 * 3) }
+  var isFarBehind: Bool { store.log.bookkeepingBytes >= bookkeepingLimit }
+  var isNearlyFarBehind: Bool { store.log.bookkeepingBytes >= bookkeepingLimit / 4 * 3 }
+
+  /// Commands that have built a large state are no flood: 200 MB of sessions need 200 MB of commands. And cleaning does
+  /// not even begin until it frees as much as a snapshot costs, so with a lower limit, refusals would never end.
+  private var bookkeepingLimit: Int {
+    max(Self.mostBookkeeping, store.log.retainedBytes / 4 * 3, 3 * store.stateBytes)
+  }
 
   /// Where the log may still have the messages of other shards.
   var firstUndivided: Offset? {
@@ -127,17 +139,18 @@ final class Eraser {
 
   /// Requests the next part of the log, if there is one. Pass its entries to `examine`.
   func readNext(
-    from transfers: ReplicaTransfers, mayBegin: Bool, isSpaceNeeded: Bool, at now: Instant,
+    from transfers: ReplicaTransfers, mayBegin: Bool, isSpaceNeeded: Bool, backup: BackupWait?, at now: Instant,
     into output: inout ReplicaOutput
   ) {
     noteCommands(at: now)
+    deletedSince.waiting = store.state.deletions.waiting?.since
     saveProgress()
     if let pass, pass.next > pass.last { replaceSegments(of: pass, into: &output.disk) }
     guard reading == nil, now >= pausedUntil else { return }
     if let range { store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output.disk) }
     if pass == nil, mayBegin, !store.log.isReplacingSegment {
-      if range != nil, !mustRest(isSpaceNeeded: isSpaceNeeded, at: now) { beginErasing() }
-      if range == nil, isCleaning { beginCleaning(isSpaceNeeded: isSpaceNeeded) }
+      if range != nil, !mustRest(isSpaceNeeded: isSpaceNeeded, at: now) { beginErasing(after: backup) }
+      if range == nil, isCleaning { beginCleaning(isSpaceNeeded: isSpaceNeeded, after: backup) }
     }
     guard let next = pass?.next, next <= (pass?.last ?? .zero) else { return }
     guard var plan = store.log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {
@@ -176,6 +189,7 @@ final class Eraser {
     let new = store.state.recentDeletions.remove(after: erasableUpTo, upTo: erasable.upperBound)
     deleted = range == nil ? new : new.flatMap { deleted?.adding($0) }
     if deletions.commands < commands { deleted = nil }
+    if range == nil { deletedSince.inRange = deletedSince.waiting }
     // The state has only the range of its newest command.
     let isNext = deletions.commands == commands + 1
     range =
@@ -193,12 +207,15 @@ final class Eraser {
     replacement = nil
   }
 
-  private func beginErasing() {
+  private func beginErasing(after backup: BackupWait?) {
     guard let range, awaitedSnapshot == nil, store.log.isFinal(upTo: range.upperBound, committed: store.committed)
     else {
       return
     }
     for segment in store.log.closedSegments(before: Offset(.max)) where range.overlaps(segment.first...segment.last) {
+      // Nothing is deleted before it is written, so a restart cannot make the wait longer than was promised.
+      let since = max(deletedSince.inRange ?? segment.firstTime, segment.firstTime)
+      if backup?.keeps(segment, since: since) == true { return }
       let offsets = segment.first...segment.last
       guard let deleted, !deleted.hasOthers(in: offsets) else { return _ = begin(.erasing, offsets) }
       if deleted.topics.isEmpty, segment.bookkeepingBytes == 0 { continue }
@@ -233,7 +250,7 @@ final class Eraser {
     }
   }
 
-  private func beginCleaning(isSpaceNeeded: Bool) {
+  private func beginCleaning(isSpaceNeeded: Bool, after backup: BackupWait?) {
     if !surveyedRules.hasSameLimits(as: store.state.expiry.rules) {
       (surveys, surveyedRules) = ([:], store.state.expiry.rules)
     }
@@ -244,6 +261,7 @@ final class Eraser {
     // they erase.
     let first = max(oldest, store.state.keepsOtherHalf ? store.state.visibility.sharedUpTo.next : .zero)
     for (index, segment) in segments.enumerated() where segment.last >= first {
+      if backup?.keeps(segment) == true { break }
       guard let kept = surveys[segment.first]?.keptBytes(starts: starts) else {
         return pass = Pass(purpose: .surveying, first: segment.first, last: segment.last, next: segment.first)
       }

@@ -47,6 +47,7 @@ final class ReplicaMaintenance {
   private var lastTrimAt: Instant
   private var lastCleaningAt: Instant
   private var diskLevel = DiskLevel.ample
+  private var backup: BackupWait?
   /// The offset that both snapshots must reach, so that space can be freed.
   private var awaitedSnapshot: Offset?
   /// Since when `awaitedSnapshot` has waited for a new entry, and the committed offset at that time.
@@ -67,10 +68,11 @@ final class ReplicaMaintenance {
   /// Does the work of one tick. Returns whether it has applied the retention, which is also the time for the upkeep of
   /// a leader. `keepFrom` returns the oldest entry that the retention needs.
   func run(
-    _ group: inout RaftGroup, diskLevel: DiskLevel, at now: Instant, wall: WallTime, keepFrom: () -> Offset,
+    _ group: inout RaftGroup, space: ShardSpace, at now: Instant, wall: WallTime, keepFrom: () -> Offset,
     into output: inout ReplicaOutput
   ) -> Bool {
-    self.diskLevel = diskLevel
+    diskLevel = space.disk.level
+    backup = BackupWait(store, eraser, space, longest: settings.eraseAfter, at: wall)
     if exchange(&needsHardStateSave, with: false) { store.log.saveHardState(group.hardState, into: &output.disk) }
     guard mayChangeFiles else {
       finishClosing(into: &output)
@@ -91,13 +93,20 @@ final class ReplicaMaintenance {
     if isTrimming {
       lastTrimAt = now
       isFarBehind = eraser.isFarBehind
-      if !store.isSharedWithNewShard { freeSpace(before: keepFrom(), at: now, wall: wall, into: &output.disk) }
+      if !store.isSharedWithNewShard {
+        freeSpace(before: min(keepFrom(), firstKeptForBackup), at: now, wall: wall, into: &output.disk)
+      }
       if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
     }
     // This comes after trimming, because the journal trims nothing while it replaces a segment.
     continueErasing(at: now, into: &output)
     hastenSnapshots(at: now, into: &output.disk)
     return isTrimming
+  }
+
+  private var firstKeptForBackup: Offset {
+    guard let backup else { return Offset(.max) }
+    return (store.log.closedSegments(before: Offset(.max)).first { backup.keeps($0) } ?? store.log.activeSegment).first
   }
 
   /// Maintenance continues on a full disk, because only it can free space. During a shutdown it does not: the last
@@ -113,7 +122,8 @@ final class ReplicaMaintenance {
     // An unborn child needs the segments as they are. It may wait for space that the other shards must erase.
     guard store.births.isEmpty else { return eraser.abandonPass() }
     let mayBegin = allowance.mayErase && !eraser.isErasing && !waitsForOtherHeirs(at: now)
-    eraser.readNext(from: transfers, mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output)
+    eraser.readNext(
+      from: transfers, mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, backup: backup, at: now, into: &output)
   }
 
   /// Whether indexing may change files. It may not while a split waits to create its child from them.

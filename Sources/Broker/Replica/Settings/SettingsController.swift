@@ -26,13 +26,11 @@ final class SettingsController {
 
   /// Uses these settings, unless it knows newer ones.
   func learn(_ new: ClusterSettings) {
-    if new.version > store.cluster.version { store.cluster = new }
+    if new.isNewer(than: store.cluster) { store.cluster = new }
   }
 
   func learnSettingsOfLog(into output: inout ReplicaOutput) {
-    guard (store.state.settings?.version ?? 0) > store.cluster.version, let stored = store.state.settings else {
-      return
-    }
+    guard store.state.settings?.isNewer(than: store.cluster) == true, let stored = store.state.settings else { return }
     learn(stored)
     output.facts.append(.settingsLearned(stored))
   }
@@ -88,10 +86,27 @@ final class SettingsController {
         reply(result.map { SettingsAnswer(settings: store.cluster, deletedMessages: $0) })
       }
     case .change(let new) where new.version > store.cluster.version:
-      // The router asks again, when the other change has its outcome.
-      guard !hasProposedSettings else { return reply(.failure(.electing)) }
-      propose(new) { reply($0.map { _ in SettingsAnswer(settings: new) }) }
+      change(to: new.withBackup(of: store.cluster), then: reply)
     case .read, .change: reply(.success(SettingsAnswer(settings: store.cluster)))
+    case .reportBackup(let report):
+      record(backup: BackupRecord.after(report, to: store.cluster.backup, at: role.time), then: reply)
+    case .endBackup: record(backup: nil, then: reply)
     }
+  }
+
+  private func record(backup: BackupRecord?, then reply: @escaping (Result<SettingsAnswer, ShardError>) -> Void) {
+    guard backup != store.cluster.backup else { return reply(.success(SettingsAnswer(settings: store.cluster))) }
+    guard !store.cluster.areUnknown else {
+      return reply(.failure(.invalid("the settings are lost; give all of them with 'tidings settings apply FILE'")))
+    }
+    var new = store.cluster
+    new.record(backup: backup)
+    change(to: new, then: reply)
+  }
+
+  private func change(to new: ClusterSettings, then reply: @escaping (Result<SettingsAnswer, ShardError>) -> Void) {
+    // The router asks again, when the other change has its outcome.
+    guard !hasProposedSettings else { return reply(.failure(.electing)) }
+    propose(new) { reply($0.map { _ in SettingsAnswer(settings: new) }) }
   }
 }

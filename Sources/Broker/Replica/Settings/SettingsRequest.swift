@@ -9,20 +9,25 @@ public enum SettingsRequest: FeatureValue {
   /// Changes the settings. Send it only to `shard`. If another change already has this version, nothing changes, and
   /// the answer contains the other settings.
   case change(ClusterSettings)
+  /// These two change the `BackupRecord`. Send them only to `shard`.
+  case reportBackup(BackupRecord.Report)
+  case endBackup
 
   /// The shard whose log orders all changes of the settings. Every cluster has shard 0.
   public static let shard = ShardID(0)
   public static let feature = FeatureTag(254)
-  public static let blanks: [Self] = [.read, .preview(.blank), .change(.blank)]
+  public static let blanks: [Self] = [.read, .preview(.blank), .change(.blank), .reportBackup(.blank), .endBackup]
 
   public var home: RequestHome? { .sameShard }
-  public var requiredAccess: RequiredAccess { .admin }
+  public var requiredAccess: RequiredAccess { if case .reportBackup = self { .backup } else { .admin } }
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .read: c.kind(0, .read)
     case .preview(let settings): c.kind(1, .preview(c.value(settings)))
     case .change(let settings): c.kind(2, .change(c.value(settings)))
+    case .reportBackup(let report): c.kind(3, .reportBackup(c.value(report)))
+    case .endBackup: c.kind(4, .endBackup)
     }
   }
 }

@@ -69,14 +69,17 @@ extension NodeLoop {
 }
 
 extension NodeLoop: NodeServices {
-  func status(then: @escaping (Bytes) -> Void) { collectStatus { then($0.render()) } }
+  func status(then: @escaping (Bytes) -> Void) {
+    collectStatus { [unowned self] in then($0.render(at: loop.wallTime)) }
+  }
 
   func metrics(then: @escaping (Bytes) -> Void) {
     collectReports(withGauges: true) { [unowned self] in
       let status = makeStatus($0)
       then(
         MetricsPage(
-          plan: plan, reports: $0, health: status.health, differences: status.differences.count, now: loop.now
+          plan: plan, reports: $0, health: status.health, differences: status.differences.count, now: loop.now,
+          time: loop.wallTime
         ).render())
     }
   }

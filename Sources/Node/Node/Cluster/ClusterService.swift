@@ -77,7 +77,7 @@ final class ClusterService: LinkHost, GossipHost {
     peers.tick()
     healthService.tick()
     port?.tick()
-    let hasNewSettings = saver.saved?.settings.settings.version != settings.announced.version
+    let hasNewSettings = saver.saved.map { settings.announced.isNewer(than: $0.settings.settings) } ?? false
     if hasNewSettings || saver.saved?.shardMap != peers.shardMap { saveKnowledge() }
   }
 

@@ -25,7 +25,7 @@ final class KnownSettings: Sendable {
   /// to all event loops.
   func learn(_ new: ClusterSettings) -> Bool {
     state.withLock { state in
-      guard new.version > state.file.settings.version else { return false }
+      guard new.isNewer(than: state.file.settings) else { return false }
       state.file.settings = new
       state.ignored.removeAll { !$0.differs(given, new) }
       return true

@@ -35,6 +35,9 @@ struct SettingsRoutes: Plugin {
     http.add([.delete], "/v1/cluster/shards", for: .admin) { request throws(Problem) in
       try SettingsTransaction(request, plan, saves, status).cancelSplits()
     }
+    let backup = BackupRoutes(plan: plan)
+    http.add([.put], "/v1/cluster/backup", for: .backup, backup.report)
+    http.add([.delete], "/v1/cluster/backup", for: .admin, backup.end)
     http.add([.get, .head], "/v1/cluster/upgrade", for: .admin) { request throws(Problem) in
       try request.requireNoParameters()
       status.collect { request.respond(json: UpgradeState($0).write) }

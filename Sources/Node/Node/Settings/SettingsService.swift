@@ -30,7 +30,7 @@ final class SettingsService {
     guard plan.hasCluster, let theirs = hello.settings, let map = hello.shards else { return }
     if dialled { dialledLinks.append(connection) }
     // The settings and the map may have changed since this node sent its hello.
-    if theirs.version < announced.version { peers.port?.accepted.answer(.settings(announced), on: connection) }
+    if announced.isNewer(than: theirs) { peers.port?.accepted.answer(.settings(announced), on: connection) }
     if map.version < peers.shardMap.version { peers.port?.accepted.answer(.shardMap(peers.shardMap), on: connection) }
     received(theirs)
     received(map)
@@ -61,7 +61,7 @@ final class SettingsService {
   }
 
   func announce(_ settings: ClusterSettings) {
-    guard settings.version > announced.version else { return }
+    guard settings.isNewer(than: announced) else { return }
     if settings.level > announced.level {
       levelOfPeers = max(levelOfPeers, settings.level)
       plan.log.info(

@@ -114,7 +114,7 @@ final class SettingsTransaction {
     // Like other commands, it is recorded before its outcome is known, because the client may not wait for that.
     request.client.recordCommand(command)
     ask(.change(new), of: SettingsRequest.shard) { [self] answer throws(Problem) in
-      if answer.settings == new { return saves.wait(for: new.version, then: then) }
+      if answer.settings.withBackup(of: new) == new { return saves.wait(for: new.version, then: then) }
       guard let retry else { throw Self.overtaken }
       retry()
     }

@@ -20,6 +20,7 @@ struct MetricsPage {
   let health: ClusterHealth
   let differences: Int
   let now: Instant
+  let time: WallTime
 
   func render() -> Bytes {
     var writer = MetricsWriter()
@@ -49,6 +50,7 @@ struct MetricsPage {
     writer.write(
       .gauge("tidings_cluster_refusing_shards", "Shards that accept no publishes, as this node's status says."),
       plan.hasCluster ? health.refusingPublishes : plan.shardCount)
+    BackupStatus(record: plan.settings.current.backup, now: time).writeMetrics(to: &writer)
     connections(&writer)
     encryption(&writer)
     traffic(&writer)

@@ -22,10 +22,10 @@ struct StatusPage {
       + peers.reports.filter { $0.node != own.node && ![.stopped, .left, .dead].contains(peers.status(of: $0.node)) }
   }
 
-  func render() -> Bytes {
+  func render(at time: WallTime) -> Bytes {
     Bytes.object { json in
       let shards = self.shards
-      writeCluster(health, &json)
+      writeCluster(health, at: time, &json)
       json.array("nodes") { json in
         for report in reports { writeNode(report, &json) }
         for member in membersWithoutReport { writeMemberWithoutReport(member, &json) }
@@ -107,7 +107,7 @@ struct StatusPage {
     return views + silent
   }
 
-  private func writeCluster(_ health: ClusterHealth, _ json: inout JSONBuilder) {
+  private func writeCluster(_ health: ClusterHealth, at time: WallTime, _ json: inout JSONBuilder) {
     json.object("cluster") { json in
       json.member("id", orNull: plan.hasCluster ? plan.cluster.description : nil)
       json.member("state", health.state.rawValue)
@@ -120,7 +120,10 @@ struct StatusPage {
         "publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok")
       json.member("durability", Setting.durability.text(in: plan.settings.current))
       json.member("name", orNull: plan.configuration.clusterName)
-      if plan.hasCluster { json.object("erasure", ErasureProgress(self).write) }
+      if plan.hasCluster {
+        json.object("erasure", ErasureProgress(self).write)
+        json.object("backup", BackupStatus(record: plan.settings.current.backup, now: time).write)
+      }
       json.array("why", of: health.reasons)
       json.array("differences", of: differences)
       json.array(

@@ -1198,6 +1198,7 @@ const MEANINGS = {
   "presence-events": "Topics whose joins and leaves are stored on $tidings/presence/TOPIC, such as rooms/+, or none.",
   "max-message": "The size of the largest message.",
   replicas: "How many brokers store each shard.",
+  "edge-timeout": "How long a node can be silent before its clients count as gone, and their wills are published.",
   "replace-after": "How long a broker can be down before others take over its replicas.",
   durability: "With fsync, a message is on disk before it is acknowledged. With memory, a power failure can lose it.",
 };

@@ -169,6 +169,18 @@ import Testing
     #expect(harness.removeSessionReplies().last?.result == .success(.lost([claim("a", 1)])))
   }
 
+  @Test("The wills of a lost edge wait for the setting edge-timeout", arguments: [5, 20])
+  func edgeTimeout(seconds: Int) throws {
+    let harness = try Harness { $0.cluster.edgeTimeout = .seconds(seconds) }
+    send(harness, opening("c", one, nonce: 9, will: "offline"))
+    harness.settle()
+    harness.replica.removeEdge(EdgeLoopID(1))
+    wait(harness, seconds: seconds - 1)
+    #expect(harness.notices.isEmpty)
+    wait(harness, seconds: 2)
+    #expect(!harness.notices.isEmpty)
+  }
+
   @Test("A connection that its edge never accepted has no will", arguments: [1, 2] as [UInt32])
   func neverAccepted(nextEdge: UInt32) throws {
     let harness = try Harness()
