@@ -349,8 +349,8 @@ class Drill:
         before, _ = self.store.written()
         time.sleep(60 * self.options.idle_minutes)
         writes = self.store.written()[0] - before
-        # A window of n minutes can contain n + 1 writes that are a minute apart.
-        self.note(f"writes in {self.options.idle_minutes} idle minutes", writes, self.options.idle_minutes + 1)
+        # Each minute has 20 signs of life and one log file. The window can contain one more of each.
+        self.note(f"writes in {self.options.idle_minutes} idle minutes", writes, 21 * self.options.idle_minutes + 2)
 
     def measure_written_bytes(self, backup):
         """The publisher runs meanwhile. The last second of the log is not in the store yet, at both ends."""
@@ -411,7 +411,6 @@ class Drill:
 
     def check_continued_backup(self, stored):
         """The place now has the restored cluster too, with all that the first one has held."""
-        log(self.store.tidings("backup", "--verify", PLACE))
         copy = self.folder / "copy"
         self.store.tidings("restore", "--copy", "drill", "--data", copy, PLACE)
         lines = run(BINARY, "export", "--data", copy, FILTER).splitlines()
@@ -448,6 +447,7 @@ class Drill:
             backup.await_present()
             readers = [("connected", each) for each in connected] + [("away", each) for each in away]
             stored = self.check_messages(disaster, readers)
+            log(self.store.tidings("backup", "--verify", PLACE))
         self.check_continued_backup(stored)
 
 

@@ -43,9 +43,9 @@ public struct AdminPlugin: Plugin {
     http.add([.post], "/v1/devices/*/secret", for: .admin, DeviceRoutes.rotate)
     http.add([.put], "/v1/devices/*/permissions", for: .admin, DeviceRoutes.setPermissions)
     http.add([.get, .head], "/v1/backup", for: .backup, Backup.readPage)
-    let backups = BackupWatch(registry)
+    let audit = BackupAudit()
     http.add([.get, .head], "/v1/backup/log", for: .backup) { request throws(Problem) in
-      try Backup.readLogs(request, backups)
+      try Backup.readLogs(request, audit)
     }
     let inspection = InspectionRoutes(inspector: registry.service())
     http.add([.get, .head], "/v1/cluster/history", .needsNoCluster, for: .status, status.showHistory)

@@ -61,17 +61,14 @@ enum Backup {
   }
 
   /// `GET /v1/backup/log?after=0:17,1:end`: the entries of each listed shard after its offset, or only the end of its
-  /// log. Shards that this node does not know yet are left out, and so are those that fail while others answer. With
-  /// `failing=true`, a backup says that it has stopped or is far behind.
-  static func readLogs(_ request: Request, _ watch: BackupWatch) throws(Problem) {
+  /// log. Shards that this node does not know yet are left out, and so are those that fail while others answer.
+  static func readLogs(_ request: Request, _ audit: BackupAudit) throws(Problem) {
     let edge = request.edge
-    let (asked, isFailing) = try logQuery(of: request)
-    if isFailing { watch.noteFailure() }
-    let wanted = asked.filter { $0.shard.index < edge.shardMap.count }
+    let wanted = try logQuery(of: request).filter { $0.shard.index < edge.shardMap.count }
     guard !wanted.isEmpty else {
       throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
     }
-    watch.audit(request.client)
+    audit.record(request.client, at: edge.now)
     let time = edge.wallTime
     let pageBytes = min(4 * BackupPage.contentBytes, BackupLogs.contentBytes / wanted.count)
     var logs: [BackupLogs.Log] = []
@@ -106,18 +103,11 @@ enum Backup {
     }
   }
 
-  private static func logQuery(of request: Request) throws(Problem) -> (
-    logs: [(shard: ShardID, offset: Offset?)], isFailing: Bool
-  ) {
+  private static func logQuery(of request: Request) throws(Problem) -> [(shard: ShardID, offset: Offset?)] {
     let invalid = Problem(
       .badRequest, "'after' must list 1 to \(BackupLogs.maximumShards) shards, each as SHARD:OFFSET or SHARD:end.")
     var wanted: [(shard: ShardID, offset: Offset?)] = []
-    var isFailing = false
     try request.parameters { name, value throws(Problem) in
-      if name == "failing" {
-        guard let truth = Bool(value) else { throw Problem(.badRequest, "'failing' must be true or false.") }
-        return isFailing = truth
-      }
       guard name == "after" else { throw Problem(unknownParameter: name) }
       for words in value.split(separator: ",").map({ $0.split(separator: ":") }) {
         guard words.count == 2, let shard = UInt16(words[0]) else { throw invalid }
@@ -127,7 +117,7 @@ enum Backup {
       }
     }
     guard (1...BackupLogs.maximumShards).contains(wanted.count) else { throw invalid }
-    return (wanted, isFailing)
+    return wanted
   }
 }
 

@@ -310,7 +310,7 @@ def check(file, start):
         notes = json.loads(pathlib.Path(name, "notes.json").read_text())[start]
         sample = Sample(pathlib.Path(name), notes["time"] + 2)
         if sources:
-            sample.run("restore", "--replace", "--data", *directories, *sources)
+            sample.run("restore", "--replace", "--force", "--data", *directories, *sources)
         with running(sample, directories) as (node, brokers):
             node.is_restored = bool(sources)
             assert_kept(node.json("/v1/settings")["settings"], notes["settings"] | {"replicas": str(len(brokers))})

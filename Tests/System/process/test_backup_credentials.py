@@ -31,7 +31,7 @@ def node():
 
 
 @pytest.mark.parametrize("source", ["web identity", "container", "instance"])
-def test_a_backup_outlives_its_keys(node, store, service, source):
+def test_a_backup_outlives_its_keys(node, store, service, source, tmp_path):
     with Backup(PLACE, node, **service.variables[source]) as backup:
         backup.catch_up()
         first_expiry = min(expiry for _, expiry in list(store.keys.values()))
@@ -39,7 +39,7 @@ def test_a_backup_outlives_its_keys(node, store, service, source):
         backup.catch_up()
         assert "has failed" not in backup.output()
     service.life, before = 3600, service.issued
-    succeed("backup", "--verify", PLACE, **service.variables[source])
+    succeed("restore", "--copy", "check", "--data", tmp_path / "data", PLACE, **service.variables[source])
     assert before >= 2 and service.issued == before + 1
 
 

@@ -21,6 +21,8 @@ from harness.object_store import Store
 from harness.splitting import split
 from harness.stored import by_topic, consume, read, run, succeed
 
+# Without --force, each restore would watch the place for 10 s. test_backup_status.py covers that.
+RESTORE = ("restore", "--replace", "--force")
 TOPICS = [f"orders/{number}" for number in range(12)]
 
 
@@ -41,7 +43,7 @@ def now():
 @contextlib.contextmanager
 def restored(place, *options, **variables):
     with tempfile.TemporaryDirectory() as folder:
-        succeed("restore", "--replace", "--data", folder, *options, place, **variables)
+        succeed(*RESTORE, "--data", folder, *options, place, **variables)
         with Node(data=folder) as node:
             yield node
 
@@ -109,7 +111,7 @@ def test_one_base_and_the_log_restore_messages_and_state(history):
 @pytest.mark.parametrize("moment", ["early", "before_deletion"])
 def test_an_earlier_moment_has_the_deleted_topic_and_nothing_later(history, tmp_path, moment):
     time, events = getattr(history, moment)
-    done = run("restore", "--replace", "--data", tmp_path, "--at", time, history.place)
+    done = run(*RESTORE, "--data", tmp_path, "--at", time, history.place)
     assert "revocations after" in done.stderr and "the backup reaches from" in done.stderr, done.stderr
     with Node(data=str(tmp_path)) as node:
         assert stored(node) == events and "private/ann" in events
@@ -117,7 +119,7 @@ def test_an_earlier_moment_has_the_deleted_topic_and_nothing_later(history, tmp_
 
 def test_a_time_outside_the_backup_is_refused(history, tmp_path):
     (period,) = periods(history.place)
-    restore = ("restore", "--replace", "--data", tmp_path / "data", history.place, "--at")
+    restore = (*RESTORE, "--data", tmp_path / "data", history.place, "--at")
     assert f"begins at {period['from']}" in refusal(*restore, "2020-01-01T00:00:00Z")
     assert f"possible up to {period['to']}" in refusal(*restore, "2999-01-01T00:00:00Z")
     assert run(*restore, "yesterday").returncode == 2
@@ -136,15 +138,15 @@ def test_a_bad_file_is_named_with_the_last_moment_that_can_be_restored(history, 
         damage(copy / victim)
         assert victim in refusal("backup", "--verify", copy)
         (period,) = periods(copy)
-        error = refusal("restore", "--replace", "--data", tmp_path / "data", copy)
+        error = refusal(*RESTORE, "--data", tmp_path / "data", copy)
         assert victim in error and f"--at {period['to']}" in error
         assert not (tmp_path / "data").exists()
-    succeed("restore", "--replace", "--data", tmp_path / "data", "--at", period["to"], copy)
+    succeed(*RESTORE, "--data", tmp_path / "data", "--at", period["to"], copy)
 
     part = max(copy.glob("base-*-messages-*"))
     part.write_bytes(part.read_bytes()[1:])
     assert part.name in refusal("backup", "--verify", copy) and periods(copy) == []
-    assert part.name in refusal("restore", "--replace", "--data", tmp_path / "other", "--at", period["to"], copy)
+    assert part.name in refusal(*RESTORE, "--data", tmp_path / "other", "--at", period["to"], copy)
 
 
 def test_a_backup_of_a_newer_release_is_refused_with_that_release(history, tmp_path):
@@ -152,7 +154,7 @@ def test_a_backup_of_a_newer_release_is_refused_with_that_release(history, tmp_p
     (manifest,) = place.glob("manifest-*")
     manifest.write_text("tidings backup 99\nrelease 7.1.0\nanything\n")
     before = {path: path.read_bytes() for path in place.iterdir()}
-    assert "needs release 7.1.0 or newer" in refusal("restore", "--replace", "--data", tmp_path / "data", place)
+    assert "needs release 7.1.0 or newer" in refusal(*RESTORE, "--data", tmp_path / "data", place)
     assert "needs release 7.1.0 or newer" in refusal("backup", "--verify", place)
     assert list(tmp_path.iterdir()) == [place]
     assert {path: path.read_bytes() for path in place.iterdir()} == before
@@ -170,12 +172,12 @@ def test_only_a_cluster_that_was_restored_from_the_place_continues_it(history, t
         assert "does not replace it" in refusal("backup", "--continuous", place, "--url", staging.url)
     assert sorted(place.iterdir()) == before
 
-    with restored(place, "--at", history.early[0]) as successor, Backup(place, successor) as backup:
+    with restored(place, "--at", history.early[0]) as successor, Backup(place, successor, "--force") as backup:
         publish_round(successor, "after the disaster")
         backup.catch_up()
         assert "is writing to" in refusal("backup", "--continuous", place, "--url", successor.url)
         expected = stored(successor)
-    assert len(periods(place)) == 2
+        assert len(periods(place)) == 2
     with restored(place) as node:
         assert stored(node) == expected
     with restored(place, "--at", history.before_deletion[0]) as node:
@@ -201,8 +203,9 @@ def test_a_log_that_has_expired_unread_is_a_reported_hole(tmp_path):
         with Backup(place, node) as backup:
             backup.catch_up()
             assert backup.metric("holes_total") == 1 and "the backup has a hole" in backup.output()
-    assert len(periods(place)) == 2
-    assert "has a hole at" in refusal("restore", "--replace", "--data", tmp_path / "data", "--at", within, place)
+            until(lambda: node.metric("tidings_backup_last_hole_timestamp_seconds"), 30, "the node to know of the hole")
+            assert len(periods(place)) == 2
+    assert "has a hole at" in refusal(*RESTORE, "--data", tmp_path / "data", "--at", within, place)
     with restored(place) as node:
         assert read(node, "bulk")[-1]["data"] == "newest"
 
@@ -224,8 +227,8 @@ def test_erased_data_and_leftovers_go_after_the_period(tmp_path):
         (place / "notes.txt").write_text("not ours")
         succeed("topics", "delete", "private/#", "--yes", "--url", node.url)
         until(lambda: not has(b"a secret of ann") and not has(b"left by a kill"), 60, "the old files to go")
+        succeed("backup", "--verify", place)
     assert (place / "notes.txt").exists()
-    succeed("backup", "--verify", place)
     with restored(place) as node:
         assert [event["data"] for event in read(node, "#")] == ["a message that stays"]
 
@@ -270,7 +273,7 @@ def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
         backup.catch_up()
         assert backup.metric("holes_total") == 0
         expected = stored(node)
-    assert len(periods(place, **store.variables)) == 1
+        assert len(periods(place, **store.variables)) == 1
     with restored(place, **store.variables) as node:
         assert stored(node) == expected
 
@@ -290,11 +293,11 @@ def test_a_second_command_gives_up_although_each_of_its_passes_has_new_entries(s
         store.after = lambda method, path: False
 
 
-def test_a_successor_takes_over_from_a_running_backup_whose_cluster_then_warns(store):
+def test_a_successor_takes_over_from_a_running_backup_by_force(store):
     with Node() as old, Backup("s3://bucket", old, **store.variables) as first:
         first.catch_up()
         with restored("s3://bucket", **store.variables) as abandoned, restored("s3://bucket", **store.variables) as new:
-            with Backup("s3://bucket", new, **store.variables) as second:
+            with Backup("s3://bucket", new, "--force", **store.variables) as second:
                 publish_round(new, "after the disaster")
                 second.catch_up()
                 assert first.process.wait(30) == 1 and "has been taken over" in first.output()
@@ -302,8 +305,7 @@ def test_a_successor_takes_over_from_a_running_backup_whose_cluster_then_warns(s
             for node in (old, abandoned):
                 error = refusal("backup", "--continuous", "s3://bucket", "--url", node.url, **store.variables)
                 assert "has been taken over" in error
-                until(lambda node=node: "backup has stopped" in run("status", "--url", node.url).stdout, 30, "a notice")
-            assert store.objects == before and "backup has stopped" not in run("status", "--url", new.url).stdout
+            assert store.objects == before
             expected = stored(new)
     with restored("s3://bucket", **store.variables) as node:
         assert stored(node) == expected
@@ -322,7 +324,7 @@ def test_no_damage_lets_a_copy_in_and_a_damaged_record_stops_everybody(history, 
         del before[place / "owner"]
         assert "does not replace it" in refusal("backup", "--continuous", place, "--url", staging.url)
         assert {path: path.read_bytes() for path in place.iterdir()} == before
-        with Backup(place, successor) as backup:
+        with Backup(place, successor, "--force") as backup:
             backup.catch_up()
 
 
@@ -351,7 +353,9 @@ def test_an_unanswered_write_and_silent_connections_to_the_metrics_delay_nothing
     with Node() as node, Backup("s3://bucket", node, "--timeout", "10m", **store.variables) as backup:
         backup.catch_up()
         ignored = []
-        store.before = lambda method, path: method == "PUT" and not ignored and not ignored.append(path)
+        store.before = lambda method, path: (
+            method == "PUT" and "/log-" in path and not ignored and not ignored.append(path)
+        )
         with contextlib.ExitStack() as silent:
             for _ in range(200):
                 silent.enter_context(socket.create_connection(("127.0.0.1", backup.port)))
@@ -367,7 +371,7 @@ def test_a_store_without_if_none_match_gets_a_backup_and_a_warning(store):
     with Node() as node, Backup("s3://bucket", node, **store.variables) as backup:
         backup.catch_up()
         assert "does not support If-None-Match" in backup.output()
-    succeed("backup", "--verify", "s3://bucket", **store.variables)
+        succeed("backup", "--verify", "s3://bucket", **store.variables)
 
 
 def unpack(release, folder):
@@ -387,12 +391,15 @@ def test_a_place_of_0_6_0_is_continued_with_a_new_base(tmp_path):
 
     assert levels() == ["4"]
     succeed("restore", "--copy", "staging", "--data", tmp_path / "copy", place)
-    succeed("restore", "--replace", "--data", tmp_path / "successor", place)
+    succeed(*RESTORE, "--data", tmp_path / "successor", place)
     with Node(*options, data=str(tmp_path / "copy")) as copy:
         assert "does not replace it" in refusal("backup", "--continuous", place, "--url", copy.url)
-    with Node(*options, data=str(tmp_path / "successor")) as node, Backup(place, node, "--keep", "3650d") as backup:
+    with (
+        Node(*options, data=str(tmp_path / "successor")) as node,
+        Backup(place, node, "--keep", "3650d", "--force") as backup,
+    ):
         backup.catch_up()
-    assert len(periods(place)) == 2 and levels() == ["4", "5"]
+        assert len(periods(place)) == 2 and levels() == ["4", "5"]
 
 
 def test_a_base_that_leaves_no_room_for_the_log_is_given_up(store):
@@ -408,7 +415,7 @@ def test_a_base_that_leaves_no_room_for_the_log_is_given_up(store):
 
 def test_old_bases_leave_a_full_store_after_a_hole(store):
     def fill_with_the_first_file(method, path):
-        store.is_full |= method == "PUT"
+        store.is_full |= method == "PUT" and "/log-" in path
 
     with Node("--shards", "1") as node:
         with Backup("s3://bucket", node, "--keep", "5s", **store.variables):
@@ -431,7 +438,7 @@ def test_the_lag_grows_while_the_store_of_an_idle_node_cannot_be_read(tmp_path):
         assert "works again" not in backup.output()
 
 
-def test_a_log_file_that_a_listing_has_missed_is_read(history, store):
+def test_a_log_file_that_a_listing_has_missed_is_read(history, store, tmp_path):
     """That happens when the file and the next one are written during the listing."""
     store.objects.update({f"/bucket/{path.name}": path.read_bytes() for path in history.place.iterdir()})
     missed = names(store, "log-")[-2]
@@ -444,19 +451,19 @@ def test_a_log_file_that_a_listing_has_missed_is_read(history, store):
             store.objects[missed] = content
 
     store.before = hide_from_listings
-    succeed("backup", "--verify", "s3://bucket", **store.variables)
+    succeed(*RESTORE, "--data", tmp_path, "s3://bucket", **store.variables)
 
 
-def test_an_idle_node_causes_no_writes_and_no_lag(tmp_path):
+def test_an_idle_node_causes_no_log_files_and_no_lag(tmp_path):
     """In a young cluster, leaders still move, and each new leader writes an entry."""
     with Node("--shards", "2") as node, Backup(tmp_path, node) as backup:
-        backup.catch_up()
+        until(lambda: node.metric('tidings_backup_state{state="current"}'), 30, "the report, which is an entry too")
         publish_round(node, "last")
         backup.catch_up()
-        writes = backup.metric("writes_total")
+        files = set(tmp_path.glob("log-*"))
         for _ in range(3):
             backup.catch_up()
-        assert backup.metric("writes_total") == writes
+        assert set(tmp_path.glob("log-*")) == files
 
 
 def test_the_log_goes_on_during_a_base(store):
@@ -501,7 +508,7 @@ def test_a_cluster_is_followed_through_an_election(tmp_path):
 
 def test_restoring_again_names_the_cluster_from_before(tmp_path):
     def restore(name):
-        return run("restore", "--replace", "--data", tmp_path / name, place).stderr
+        return run(*RESTORE, "--data", tmp_path / name, place).stderr
 
     place = tmp_path / "backup"
     with Node("--cluster-name", "production") as node, Backup(place, node) as backup:
@@ -510,7 +517,7 @@ def test_restoring_again_names_the_cluster_from_before(tmp_path):
         backup.catch_up()
         expected = stored(node)
     assert "--at" not in restore("first")
-    with Node(data=str(tmp_path / "first")) as node, Backup(place, node) as backup:
+    with Node(data=str(tmp_path / "first")) as node, Backup(place, node, "--force") as backup:
         succeed("topics", "delete", "orders", "--yes", "--url", node.url)
         backup.catch_up()
 

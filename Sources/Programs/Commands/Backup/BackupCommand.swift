@@ -22,7 +22,10 @@ enum BackupCommand {
       OptionDescription(
         "keep", "DURATION", default: "7d", "with --continuous: remove what is older, except for the newest base"),
       OptionDescription("metrics", "HOST:PORT", "with --continuous: serve /metrics for Prometheus at this address"),
+      OptionDescription(switch: "force", "with --continuous: take PLACE over even if its cluster is still running"),
       OptionDescription(switch: "verify", "only check the backup in PLACE, and say which moments it can restore"),
+      OptionDescription("give-back", "CLUSTER", "only return PLACE to the cluster with this ID, after a takeover"),
+      OptionDescription(switch: "end", "only tell the cluster that its continuous backup was stopped on purpose"),
     ] + BackupOptions.options + NodeConnection.options, operands: 0...1,
     notes: [
       BackupOptions.note,
@@ -36,14 +39,24 @@ enum BackupCommand {
     ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
-    if arguments.has("continuous") {
-      guard !arguments.has("verify") else { throw UsageError("give either --continuous or --verify") }
-      return try ContinuousBackup.run(arguments)
-    }
-    if let option = ["keep", "metrics"].first(where: { arguments.text($0) != nil }) {
+    func given(_ names: [String]) -> [String] { names.filter { (arguments.text($0) ?? "off") != "off" } }
+    let modes = given(["continuous", "verify", "give-back", "end"])
+    guard modes.count <= 1 else { throw UsageError("give either --\(modes[0]) or --\(modes[1])") }
+    if arguments.has("continuous") { return try ContinuousBackup.run(arguments) }
+    if let option = given(["keep", "metrics", "force"]).first {
       throw UsageError("--\(option) is only for a continuous backup", hint: "add --continuous")
     }
+    if let cluster = arguments.text("give-back") { return try GiveBackCommand.run(arguments, to: cluster) }
+    if arguments.has("end") { return try end(arguments) }
     return try arguments.has("verify") ? VerifyCommand.run(arguments) : copyOnce(arguments)
+  }
+
+  private static func end(_ arguments: Arguments) throws -> Int32 {
+    guard arguments.operands.isEmpty else { throw UsageError("--end takes no PLACE", hint: "it changes no files") }
+    let response = try NodeConnection.client(arguments).send(.delete, "/v1/cluster/backup")
+    return Output.done(
+      "the cluster no longer expects a continuous backup, until one reports again; no files were changed", arguments,
+      json: response.body)
   }
 
   private static func copyOnce(_ arguments: Arguments) throws -> Int32 {

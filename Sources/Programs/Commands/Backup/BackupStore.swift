@@ -200,6 +200,7 @@ final class FolderStore: BackupStore {
     lockFile = descriptor
     let own = [
       LogFile.prefix, BaseName.partPrefix, BaseName.manifestPrefix, ContinuousBackup.markerName, PlaceOwner.fileName,
+      LifeWatch.fileName,
     ]
     for name in try Folder.list(path, where: { $0.hasSuffix(".new") && own.contains(where: $0.hasPrefix) }) ?? [] {
       try remove(name)

@@ -24,7 +24,7 @@ struct RestoreSource {
 
   /// nil if all copies are lost.
   var settings: ClusterSettings? {
-    (savedSettings + shards.compactMap(\.settings)).filter { !$0.areUnknown }.max { $0.version < $1.version }
+    (savedSettings + shards.compactMap(\.settings)).filter { !$0.areUnknown }.max { $1.isNewer(than: $0) }
   }
 }
 
@@ -50,6 +50,7 @@ enum RestoreCommand {
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
+      OptionDescription(switch: "force", "with --replace: go on even if the backup's cluster is still running"),
       OptionDescription(switch: "hold-webhooks", "with --replace: let no webhook post until you release it"),
       OptionDescription(switch: "show", "only say which cluster is in PLACE, and as of when"),
       Consent.option(before: "--shards or --topic-retention delete messages"),
@@ -87,6 +88,7 @@ enum RestoreCommand {
       defer { target.removeUnfinished() }
       let (messages, state, time) = try restore(to: target, options, arguments) {
         if isBackup, let history = try BackupHistory(arguments, in: store) {
+          if options.copyName == nil, !arguments.has("force") { try requireStoppedOwner(of: store, named: places[0]) }
           return try history.source(at: moment, spoolingIn: path)
         }
         guard moment == nil else { throw BackupError("\(places[0]) is no continuous backup; leave out --at") }
@@ -106,6 +108,15 @@ enum RestoreCommand {
       Console.show(problem: "nothing was restored: \(error)", hint: "")
       return ExitCode.failed
     }
+  }
+
+  /// A successor of a running cluster would post its webhooks a second time, and take its backup.
+  private static func requireStoppedOwner(of store: any BackupStore, named place: String) throws {
+    Console.printNotice("\(place): watching for \(LifeWatch.duration.text), to make sure that its cluster has stopped")
+    guard try store.hasLivingOwner() else { return }
+    throw BackupError(
+      "the cluster that writes to \(place) is still running. For a rehearsal or a second cluster, use --copy NAME "
+        + "instead of --replace. To replace that cluster, stop it first, or add --force")
   }
 
   private static func moment(_ arguments: Arguments) throws(UsageError) -> WallTime? {
@@ -175,8 +186,7 @@ enum RestoreCommand {
 
   static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {
     guard let encoded = try store.read(BackupManifest.name) else {
-      throw BackupError(
-        "\(place) has no file '\(BackupManifest.name)', so it is not a backup, or the backup was not completed")
+      throw BackupError("\(place) has no backup, or one that was not completed; check the path")
     }
     let manifest = try BackupManifest(decoding: encoded)
     func read(_ part: BackupManifest.Part) throws -> Bytes { try store.read(part) }

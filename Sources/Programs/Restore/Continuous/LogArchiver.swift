@@ -53,11 +53,12 @@ public struct LogArchiver {
   /// What a place contains.
   public struct Survey {
     let owner: Bytes?
+    let signOfLife: Bytes?
     let bases: [BaseName]
     let lastLog: UInt64?
 
-    public init(owner: Bytes?, bases: [BaseName], lastLog: UInt64?) {
-      (self.owner, self.bases, self.lastLog) = (owner, bases, lastLog)
+    public init(owner: Bytes?, signOfLife: Bytes?, bases: [BaseName], lastLog: UInt64?) {
+      (self.owner, self.signOfLife, self.bases, self.lastLog) = (owner, signOfLife, bases, lastLog)
     }
   }
 
@@ -70,6 +71,8 @@ public struct LogArchiver {
     /// The store has all that was acknowledged before this moment, by the cluster's clock and by the shell's.
     case complete(upTo: WallTime, Instant)
     case hole(String)
+    /// The place is taken over only if this cluster shows no sign of life.
+    case watches(ClusterID)
     case tookOver(from: ClusterID)
     case secondCommand(file: String)
     case failed(String)
@@ -99,6 +102,7 @@ public struct LogArchiver {
     var isLast = false
     var wantsCheckpoint = false
     var reopenings = 0
+    var surveyedAt = Instant.zero
     /// Why the cluster has not answered a request.
     var failure: String?
   }
@@ -126,9 +130,12 @@ public struct LogArchiver {
   /// The first file shows this command to another one at once, also while the cluster is idle.
   private var mustWrite = true
   private var checkedAt = Instant.zero
+  private let takesLivingPlace: Bool
+  /// The owner whose place this command wants to take.
+  private var watched: (owner: ClusterID, watch: LifeWatch)?
 
-  /// The first event is `woke`.
-  public init(startedAt writer: WallTime) { self.writer = writer }
+  /// The first event is `woke`. With `isForced`, a successor takes the place even if the owner is still running.
+  public init(startedAt writer: WallTime, isForced: Bool) { (self.writer, takesLivingPlace) = (writer, isForced) }
 
   public mutating func takeNotices() -> [Notice] { exchange(&notices, with: []) }
 
@@ -142,7 +149,9 @@ public struct LogArchiver {
     case (.identifying, .failed(let reason)) where unseenFrom == nil:
       round.failure = reason
       return survey(for: nil)
-    case (.surveying(let cluster), .surveyed(let place)): return try findEndOfLog(cluster, place)
+    case (.surveying(let cluster), .surveyed(let place)):
+      round.surveyedAt = now
+      return try findEndOfLog(cluster, place)
     case (.readingBack(let cluster, let place, let number, let later), .read(let bytes)):
       return try readBack(bytes, number, before: later, cluster, place)
     case (.claiming(let cluster, let record, let previous, let next), .written(true)):
@@ -198,6 +207,8 @@ public struct LogArchiver {
   /// What was collected is read again when the store works, so that it cannot pile up in memory.
   private mutating func fail(_ reason: String) -> Action {
     notices.append(.failed(reason))
+    // While the store is down, the owner cannot write a sign of life either.
+    watched?.watch = LifeWatch()
     return rest(nil)
   }
 
@@ -263,6 +274,13 @@ public struct LogArchiver {
       guard let owner, owner == stored else { throw error }
       return fail("the cluster \(cluster.cluster) answers instead of \(owner.cluster), which this backup belongs to")
     }
+    if let former = present?.cluster, former != record.cluster, !takesLivingPlace {
+      switch watch(former, place) {
+      case nil: return rest(nil)
+      case .alive: throw .ownerLives(cluster.cluster, beside: former)
+      case .stopped: break
+      }
+    }
     for file in appeared where file.cluster == cluster.cluster {
       guard file.writer > writer else { throw .secondWriter }
       notices.append(.secondCommand(file: LogFile.name(file.number)))
@@ -277,8 +295,17 @@ public struct LogArchiver {
     return .write(PlaceOwner.fileName, record.encoded, mayReplace: stored != nil)
   }
 
+  private mutating func watch(_ former: ClusterID, _ place: Survey) -> LifeWatch.Verdict? {
+    if watched?.owner != former {
+      watched = (former, LifeWatch())
+      notices.append(.watches(former))
+    }
+    let read = round.began...round.surveyedAt
+    return watched?.watch.note(place.signOfLife, readDuring: read)
+  }
+
   private mutating func begin(_ cluster: BackupLogs, as record: PlaceOwner, next: UInt64) -> Action {
-    owner = record
+    (owner, watched) = (record, nil)
     guard let chain, chain.cluster == cluster.cluster, holeAt != next else {
       return findEnds(cluster, after: [], next: next)
     }

@@ -39,7 +39,14 @@ public struct PlaceOwner: Sendable, Equatable {
       cluster: candidate.cluster, since: max(since, restoredAt), predecessors: Set(family + replaced))
   }
 
-  var encoded: Bytes {
+  /// The record after an operator has returned the place to a former owner, which refuses the present one from then on.
+  /// Nil if the place does not know that cluster.
+  public func givenBack(to former: ClusterID) -> PlaceOwner? {
+    guard former == cluster || predecessors.contains(former) else { return nil }
+    return PlaceOwner(cluster: former, since: since, predecessors: predecessors.union([cluster]).subtracting([former]))
+  }
+
+  public var encoded: Bytes {
     let replaced = predecessors.map { " \($0)" }.sorted().joined()
     let text = "tidings backup owner 1\ncluster \(cluster)\nsince \(since.timestamp)\nreplaces\(replaced)\n"
     return Bytes(text + "checksum \(UInt64(CRC32C.of(Bytes(text).bytes)).hexadecimal.suffix(8))\n")
@@ -56,14 +63,14 @@ extension PlaceOwner {
 
   /// The owner of a place whose file `owner` was deleted: the cluster that has written last. The names of
   /// the bases say that even if every log file is damaged. Nil if the place has nothing to restore.
-  init?(of bases: [BaseName], newest chain: LogChain?) {
+  public init?(of bases: [BaseName], newest chain: LogChain?) {
     guard let cluster = chain?.cluster ?? bases.last?.cluster,
       let since = bases.first(where: { $0.cluster == cluster })?.began ?? chain?.time
     else { return nil }
     self.init(cluster: cluster, since: since, predecessors: Set(bases.map(\.cluster)).subtracting([cluster]))
   }
 
-  init(decoding bytes: Bytes) throws(PlaceRefusal) {
+  public init(decoding bytes: Bytes) throws(PlaceRefusal) {
     let values = bytes.text.split(separator: "\n").map { $0.split(separator: " ").dropFirst() }
     guard values.count == 5, let cluster = values[1].first.flatMap({ ClusterID($0) }),
       let since = values[2].first.flatMap({ WallTime(timestamp: String($0)) })
@@ -80,6 +87,8 @@ public enum PlaceRefusal: Error, Equatable {
   case notSuccessor(ClusterID, of: ClusterID)
   /// The cluster is a predecessor of the owner, or an earlier attempt to restore.
   case replaced(ClusterID, by: ClusterID)
+  /// The cluster is a successor, but the owner is still running.
+  case ownerLives(ClusterID, beside: ClusterID)
   case damagedOwner
   /// Another command, which was started earlier, backs up the same cluster.
   case secondWriter

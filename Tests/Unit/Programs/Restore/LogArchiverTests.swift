@@ -64,8 +64,9 @@ private final class ModelCommand {
   var acknowledged: [Int] = []
   var completeAt: Instant?
 
-  init(of cluster: ModelCluster, at now: Instant, _ time: WallTime) {
-    (self.cluster, archiver, action, due) = (cluster, LogArchiver(startedAt: time), .wait(until: now), now)
+  init(of cluster: ModelCluster, isForced: Bool, at now: Instant, _ time: WallTime) {
+    (self.cluster, action, due) = (cluster, .wait(until: now), now)
+    archiver = LogArchiver(startedAt: time, isForced: isForced)
   }
 
   var holes: Int { notices.count { if case .hole = $0 { true } else { false } } }
@@ -79,6 +80,8 @@ private final class ModelPlace {
   var random: SeededGenerator
   /// How many of 100 requests fail.
   var faults = 0
+  /// Whether new commands take the place without watching for a sign of life.
+  var isForced = true
   private(set) var now = Instant.zero + .seconds(1000)
   /// Writes that have timed out, and still arrive.
   private var late: [(at: Instant, name: String, content: Bytes)] = []
@@ -92,7 +95,7 @@ private final class ModelPlace {
 
   @discardableResult func start(_ cluster: ModelCluster, runningFor seconds: Int = 0) -> ModelCommand {
     now = now + .milliseconds(1)
-    let command = ModelCommand(of: cluster, at: now, time)
+    let command = ModelCommand(of: cluster, isForced: isForced, at: now, time)
     commands.append(command)
     run(seconds: seconds)
     return command
@@ -141,7 +144,8 @@ private final class ModelPlace {
       return .answered(answer)
     case .survey(let first):
       let last = logNumbers.last { $0 >= first ?? bases.last?.first ?? 0 }
-      let survey = LogArchiver.Survey(owner: files[PlaceOwner.fileName], bases: bases, lastLog: last)
+      let survey = LogArchiver.Survey(
+        owner: files[PlaceOwner.fileName], signOfLife: files[LifeWatch.fileName], bases: bases, lastLog: last)
       return fails ? .failed("the store is down") : .surveyed(survey)
     case .read(let name): return fails ? .failed("the store is down") : .read(files[name])
     case .write(let name, let content, let mayReplace):
@@ -236,6 +240,48 @@ private final class ModelPlace {
     #expect(old.refusal == .replaced(original.id, by: successor.id))
     place.commands.removeAll()
     #expect(backUp(original).refusal == .replaced(original.id, by: successor.id))
+  }
+
+  @Test("A successor changes nothing while the owner shows signs of life, even rare ones", arguments: [3, 9])
+  func livingOwner(secondsBetweenSigns: Int64) {
+    backUp(original)
+    let before = place.files
+    place.isForced = false
+    let command = place.start(original.successor(2, at: place.time))
+    let began = place.time.milliseconds
+    place.run(seconds: 15) {
+      let number = (place.time.milliseconds - began) / 1000 / secondsBetweenSigns
+      place.files[LifeWatch.fileName] = LifeWatch.sign(of: original.id, random: UInt64(number))
+    }
+    place.files[LifeWatch.fileName] = nil
+    #expect(command.refusal == .ownerLives(command.cluster.id, beside: original.id) && place.files == before)
+  }
+
+  @Test("A successor takes the place of a stopped owner within 15 s, not counting a time in which the store is down")
+  func stoppedOwner() {
+    backUp(original)
+    place.files[LifeWatch.fileName] = LifeWatch.sign(of: original.id, random: 1)
+    place.isForced = false
+    let command = place.start(original.successor(2, at: place.time), runningFor: 5)
+    place.faults = 100
+    place.run(seconds: 20)
+    place.faults = 0
+    place.run(seconds: 9)
+    #expect(place.owner == original.id)
+    place.run(seconds: 6)
+    #expect(command.refusal == nil && place.owner == command.cluster.id)
+  }
+
+  @Test("A place that was given back stops the successor, and admits the former owner and its next successor")
+  func givingBack() throws {
+    backUp(original)
+    let mistake = place.start(original.successor(2, at: place.time), runningFor: 3)
+    let record = try PlaceOwner(decoding: try #require(place.files[PlaceOwner.fileName]))
+    #expect(record.givenBack(to: ClusterID(9)) == nil)
+    place.files[PlaceOwner.fileName] = try #require(record.givenBack(to: original.id)).encoded
+    place.run(seconds: 6)
+    #expect(mistake.refusal == .replaced(mistake.cluster.id, by: original.id))
+    #expect(backUp(original).completeAt != nil && backUp(original.successor(3, at: place.time)).completeAt != nil)
   }
 
   @Test("A second attempt takes over from the first. An earlier attempt is refused, even if it has never written")

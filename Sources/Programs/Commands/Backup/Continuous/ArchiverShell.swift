@@ -14,9 +14,6 @@ final class ArchiverShell {
     let description: String
   }
 
-  /// The cluster is told when the backup is this far behind, and again at each further minute.
-  private static let failing = (lag: TimeSpan.seconds(300), interval: TimeSpan.seconds(60))
-
   private let client: HTTPClient
   private let store: any BackupStore
   private let place: String
@@ -26,15 +23,14 @@ final class ArchiverShell {
   private var hasOpened = false
   /// The wish for a checkpoint that the present round fulfils.
   private var wantedCheckpoint: Instant?
-  private var nextFailureReport = Instant.zero
 
   init(from client: HTTPClient, to store: any BackupStore, named place: String, _ progress: BackupProgress) {
     (self.client, self.store, self.place, self.progress) = (client, store, place, progress)
   }
 
   /// Returns after the last pass, when the command is stopping.
-  func run() throws {
-    var archiver = LogArchiver(startedAt: SystemClock.wall())
+  func run(isForced: Bool) throws {
+    var archiver = LogArchiver(startedAt: SystemClock.wall(), isForced: isForced)
     var action = LogArchiver.Action.wait(until: ClientClock.now)
     do {
       while let event = try perform(action) {
@@ -43,7 +39,6 @@ final class ArchiverShell {
         for notice in archiver.takeNotices() { show(notice) }
       }
     } catch {
-      reportFailure()
       throw (error as? PlaceRefusal).map { Refusal(description: explain($0)) } ?? error
     }
   }
@@ -70,7 +65,6 @@ final class ArchiverShell {
   }
 
   private func wait(until deadline: Instant) -> LogArchiver.Event {
-    if progress.lag >= Self.failing.lag, ClientClock.now >= nextFailureReport { reportFailure() }
     progress.wait(until: deadline) {
       $0.isStopping || ($0.checkpointWantedSince ?? wantedCheckpoint) != wantedCheckpoint
     }
@@ -92,12 +86,6 @@ final class ArchiverShell {
     return answer
   }
 
-  /// Puts a notice into `tidings status`. If that fails too, the command's log and metrics still show the cause.
-  private func reportFailure() {
-    nextFailureReport = ClientClock.now + Self.failing.interval
-    if hasSignedIn { _ = try? client.perform(ClientRequest(.get, "/v1/backup/log?after=0:end&failing=true")) }
-  }
-
   private func survey(logsFrom first: UInt64?) throws -> LogArchiver.Survey {
     let isMarked = try store.read(ContinuousBackup.markerName) != nil
     guard isMarked || !hasOpened else { throw ContinuousBackup.vanishing(of: place) }
@@ -113,7 +101,9 @@ final class ArchiverShell {
     hasOpened = true
     let bases = try store.bases()
     let lastLog = try store.logFiles(from: first ?? bases.last?.first ?? 0).last?.number
-    return LogArchiver.Survey(owner: try store.read(PlaceOwner.fileName), bases: bases, lastLog: lastLog)
+    return LogArchiver.Survey(
+      owner: try store.read(PlaceOwner.fileName), signOfLife: try store.read(LifeWatch.fileName), bases: bases,
+      lastLog: lastLog)
   }
 
   // MARK: What the operator sees
@@ -124,13 +114,14 @@ final class ArchiverShell {
     case .opened(let chain?, let hasBase):
       let age = max(0, min(SystemClock.wall().milliseconds - max(0, chain.time.milliseconds), 1 << 40))
       progress.update {
-        $0.completeUpTo = .init(time: chain.time, instant: ClientClock.now + .milliseconds(-Int(age)))
+        $0.completeUpTo = .init(time: chain.time, instant: ClientClock.now + .milliseconds(-Int(age)), isEstimate: true)
         // Otherwise a command that restarts again and again while the cluster is away would show no lag.
         if hasBase { $0.chainWithBase = chain.start }
       }
       Console.printNotice("tidings: the backup in \(place) ends at \(chain.time.timestamp)")
     case .answered(let time, let level):
-      progress.update { ($0.lastAnswer, $0.level) = (.init(time: time, instant: ClientClock.now), level) }
+      let now = ClientClock.now
+      progress.update { ($0.lastAnswer, $0.heardAt, $0.level) = (.init(time: time, instant: now), now, level) }
     case .complete(let time, let instant):
       progress.update {
         $0.completeUpTo = .init(time: time, instant: instant)
@@ -143,6 +134,9 @@ final class ArchiverShell {
         warning: "the backup has a hole\(since) until a new base is complete: \(reason)",
         hint: "no moment within the hole can be restored; 'tidings backup --verify \(place)' lists those that can")
       progress.update { ($0.holes, $0.completeUpTo) = ($0.holes + 1, nil) }
+    case .watches(let owner):
+      Console.printNotice(
+        "tidings: watching \(place) for \(LifeWatch.duration.text), to make sure that the cluster \(owner) has stopped")
     case .tookOver(let former):
       Console.printNotice("tidings: this cluster takes over \(place) from the cluster \(former); older files stay")
     case .secondCommand(let file):
@@ -158,12 +152,19 @@ final class ArchiverShell {
         + "replace it. Only a cluster that was restored with --replace continues a backup; give a copy or a new cluster "
         + "another place"
     case .replaced(let cluster, let owner):
-      "\(place) has been taken over by the cluster \(owner), which was restored to replace the cluster \(cluster) at "
-        + "\(client.server); point --url at the restored cluster, or choose another place"
+      "\(place) has been taken over by the cluster \(owner), but \(client.server) is the cluster \(cluster). Point --url "
+        + "at the new owner, or choose another place. If the takeover was a mistake, run "
+        + "'tidings backup --give-back \(cluster) \(place)'"
+    case .ownerLives(let cluster, let owner):
+      "\(place) has the backup of the cluster \(owner), which is still running, so the cluster \(cluster) does not "
+        + "take it over. For a rehearsal, restore with --copy and choose another place. To take the place all the same, "
+        + "add --force"
     case .damagedOwner:
       "the file '\(PlaceOwner.fileName)' in \(place) is damaged, so it is unknown which cluster may write there. Delete "
         + "that file and start again: the place then belongs to the cluster that has written to it last"
-    case .secondWriter: "another continuous backup is writing to \(place); stop it, or choose another place"
+    case .secondWriter:
+      "another continuous backup is writing to \(place); stop it, or choose another place"
+        + ". For a rehearsal, restore with --copy"
     }
   }
 }

@@ -43,7 +43,7 @@ struct BackupHistory {
 
   /// The state at a moment, or the newest one. `folder` is on the disk that has room for the log's messages.
   func source(at moment: WallTime?, spoolingIn folder: String) throws -> RestoreSource {
-    guard let index = bases.lastIndex(where: { $0.time <= (moment ?? $0.time) }) else {
+    guard let index = try baseIndex(for: moment) else {
       throw BackupError(
         "the backup begins at \(bases[0].time.timestamp), after \(moment?.timestamp ?? ""); choose a later time for --at"
       )
@@ -64,7 +64,9 @@ struct BackupHistory {
       let problem = replayed.hole == nil ? "does not reach" : "has a hole at"
       throw BackupError("the backup \(problem) \(moment.timestamp); \(advice)\(nextBase)")
     }
-    if let hole = replayed.hole { Console.show(warning: Self.unusableLog(from: hole), hint: "") }
+    if let hole = replayed.hole, index == bases.count - 1 {
+      Console.show(warning: Self.unusableLog(from: hole), hint: "")
+    }
     Console.printNotice(
       "\(place): the backup reaches from \(bases[0].time.timestamp) to \(try end(moment == nil ? reach : nil).timestamp)"
     )
@@ -80,10 +82,24 @@ struct BackupHistory {
       level: replayed.manifest.level, name: replayed.clusterName)
   }
 
+  private func baseIndex(for moment: WallTime?) throws -> Int? {
+    guard let moment else { return try newestOfOwner() }
+    return bases.lastIndex { $0.time <= moment }
+  }
+
+  /// After the place was given back, the newest base is that of the cluster which had taken it by mistake. A restore
+  /// must also work without the file `owner`.
+  private func newestOfOwner() throws -> Int {
+    let owner = try store.read(PlaceOwner.fileName).flatMap { try? PlaceOwner(decoding: $0) }
+    return bases.lastIndex { $0.cluster == owner?.cluster } ?? bases.count - 1
+  }
+
   /// A successor continues in the place. So after a restore that went wrong, the newest state is that of the mistake.
   private func showGenerations(around index: Int) throws {
     let cluster = bases[index].cluster
     guard let before = bases[..<index].lastIndex(where: { $0.cluster != cluster }) else { return }
+    // This cluster has got the place back.
+    guard !bases[..<before].contains(where: { $0.cluster == cluster }) else { return }
     let (earlier, first) = (bases[before], bases[before + 1])
     Console.show(
       warning: "this is the cluster \(cluster), which took over \(place) at \(first.time.timestamp), after a restore",
@@ -129,7 +145,7 @@ struct BackupHistory {
 
   /// What a restore of the newest state would return, judged by the last log files alone.
   func preview() throws -> RestorePreview {
-    let base = bases[bases.count - 1]
+    let base = bases[try newestOfOwner()]
     var number = try store.logFiles(from: base.first).last?.number ?? base.first
     var time: WallTime?
     while number > 0 {

@@ -12,6 +12,7 @@ import Terminal
 /// ```
 ///   cluster ──▶ LogArchiver ──▶ log-000000000041, log-000000000042, …          about one a second
 ///      └──────▶ BaseKeeper ───▶ base-000000000041-…, manifest-000000000041-…   and removes what is too old
+///      ◀─────── Reporter ─────▶ alive                                           every few seconds
 /// ```
 enum ContinuousBackup {
   /// The name of the file that marks a location as a continuous backup, for plain backups and restores to check.
@@ -47,8 +48,10 @@ enum ContinuousBackup {
         progress.update { $0.ending = $0.ending ?? result }
       }.detach()
     }
-    let place = arguments.operands[0]
-    try start("log") { try ArchiverShell(from: $0, to: $1, named: place, progress).run() }
+    let (place, isForced) = (arguments.operands[0], arguments.has("force"))
+    try start("log") { try ArchiverShell(from: $0, to: $1, named: place, progress).run(isForced: isForced) }
+    try start("report") { client, _ in Reporter.report(to: client, place: place, progress) }
+    try start("alive") { _, store in Reporter.writeSignsOfLife(to: store, progress) }
     try start("bases") { BaseKeeper(from: $0, to: $1, schedule, timeout: timeout, progress).run() }
 
     var deadline: Instant?
@@ -74,6 +77,8 @@ final class BackupProgress: Sendable {
   struct Moment {
     let time: WallTime
     let instant: Instant
+    /// Whether only the metrics may use it: it rests on the clock of this machine, or is of an earlier cluster.
+    var isEstimate = false
   }
 
   struct State {
@@ -81,6 +86,8 @@ final class BackupProgress: Sendable {
     var chain: LogChain?
     /// When the cluster last answered. Answers from a cluster that this backup does not belong to are not counted.
     var lastAnswer: Moment?
+    /// When that cluster last answered any request.
+    var heardAt: Instant?
     /// The cluster's format level in that answer.
     var level = FormatLevel.baseline
     /// The store has all entries of the chain from before this moment.
@@ -97,9 +104,17 @@ final class BackupProgress: Sendable {
     var writtenBytes = 0
     var holes = 0
 
+    /// What the cluster is told.
+    var confirmedUpTo: Instant? { restorableUpTo.flatMap { $0.isEstimate ? nil : $0.instant } }
+
     mutating func follow(_ newest: LogChain?) {
       guard let newest else { return }
       if chain?.start != newest.start { completeUpTo = nil }
+      // A successor must not report the backup of its predecessor as its own.
+      if chain?.cluster != newest.cluster {
+        (lastAnswer, heardAt) = (nil, nil)
+        restorableUpTo?.isEstimate = true
+      }
       chain = newest
     }
   }
