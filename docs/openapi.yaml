@@ -2698,6 +2698,22 @@ paths:
       summary: Part of the dashboard
       parameters: *page
       responses: *script
+  /charts.js:
+    get:
+      operationId: chartsScript
+      tags: [pages]
+      security: []
+      summary: Part of the dashboard
+      parameters: *page
+      responses: *script
+  /tail.js:
+    get:
+      operationId: tailScript
+      tags: [pages]
+      security: []
+      summary: Part of the dashboard
+      parameters: *page
+      responses: *script
   /common.js:
     get:
       operationId: commonScript

@@ -5,6 +5,7 @@ import argparse
 import contextlib
 import itertools
 import json
+import math
 import pathlib
 import resource
 import secrets
@@ -126,12 +127,13 @@ def traffic(node):
     stop = threading.Event()
 
     def step(number):
+        load = 1 + 0.3 * math.sin(number / 70) + 0.15 * math.sin(number / 17)  # so that the charts have a shape
         publish(
             node,
             [
                 {"topic": topic, "data": {"sequence": number, "value": 40 + (number * 7 + each) % 23}}
                 for topic, count in TRAFFIC.items()
-                for each in range(count)
+                for each in range(round(count * load))
             ],
         )
         for name, filter in consumers.items():
@@ -191,7 +193,7 @@ def do_tasks(browser, cluster, devices, pictures):
     page = browser.open(cluster.edges[0].url + "/", size=SIZE)
     dashboard = Dashboard(page)
 
-    def picture(name, scheme="light", size=SIZE):
+    def picture(name, scheme="light", size=SIZE, chart=None):
         if not pictures:
             return
         page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
@@ -203,6 +205,10 @@ def do_tasks(browser, cluster, devices, pictures):
             mobile=size[0] < 600,
         )
         page.until("!document.querySelector('[aria-busy=true], #done:not(:empty)')", 60)
+        if chart:
+            box = page.evaluate(f"document.querySelector('{chart} .plot').getBoundingClientRect().toJSON()")
+            page.call("Input.dispatchMouseEvent", type="mouseMoved", x=box["x"] + 0.7 * box["width"], y=box["y"] + 9)
+            dashboard.wait_for(":", ".tip")
         page.screenshot(pictures / f"{name}.png")
         page.call(
             "Emulation.setDeviceMetricsOverride", width=SIZE[0], height=SIZE[1], deviceScaleFactor=1, mobile=False
@@ -220,7 +226,7 @@ def do_tasks(browser, cluster, devices, pictures):
     dashboard.click("Sign in")
     dashboard.sign_in("ann", "secret")
     dashboard.wait_for("billing", "#highlights")
-    picture("dashboard", size=(1280, 930))
+    picture("dashboard", size=(1280, 930), chart="#publish-chart")
 
     found, kicked = len(devices) // 2, len(devices) // 30 * 10
     with task("find a device"):
@@ -255,9 +261,10 @@ def do_tasks(browser, cluster, devices, pictures):
         dashboard.click("Topics")
         dashboard.wait_for(next(iter(TRAFFIC)), "#page tbody tr:first-child")
     picture("dashboard-topics", size=(1280, 560))
-    dashboard.click(next(iter(TRAFFIC)))
+    dashboard.click("orders/new")
     dashboard.wait_for("sequence", "#page pre")
-    picture("dashboard-topic", "dark")
+    dashboard.wait_for("Messages per", ".traffic")
+    picture("dashboard-topic", "dark", (1280, 900), chart=".traffic")
 
     with task("find the slowest consumer"):
         dashboard.click("Consumers")

@@ -10,7 +10,7 @@ internal import WebSocket
 final class WebPage {
   static let paths = [
     "/", "", "/index.html", "/dashboard.css", "/dashboard.js", "/messages.js", "/pages.js", "/widgets.js", "/common.js",
-    "/tidings.js",
+    "/charts.js", "/tail.js", "/tidings.js",
   ]
 
   /// The content security policy of the dashboard. The dashboard shows names and payloads from anyone. If one of them

@@ -1,6 +1,8 @@
 """The node's web page: the status of the cluster."""
 
 import json
+import time
+from datetime import UTC, datetime
 
 import pytest
 
@@ -120,7 +122,7 @@ class DashboardTests(BrowserTestCase):
             page.until(
                 "[...document.querySelectorAll('#transports tr')].some((row) => row.textContent.startsWith('WebSocket1≤'))"
             )
-            page.until("document.querySelector('#publish-spark .line').getAttribute('d').includes('L')")
+            page.until("document.querySelector('#publish-chart .line').getAttribute('d').includes('L')")
             page.run("document.querySelector('#shard-details').open = true")
             page.until("document.querySelectorAll('#shard-rows tr').length === 16")
             self.assertEqual(page.console, [])
@@ -133,7 +135,69 @@ class DashboardTests(BrowserTestCase):
             dashboard = Dashboard(page)
             dashboard.wait_for("orders/1", "#highlights")
             self.assertEqual(dashboard.texts("#home h2"), ["Nodes", "Busiest topics", "Shards", "Transports"])
-            self.assertRegex(" ".join(dashboard.texts(".scale .top")), r"^([125]0* ){4}m?s$")
+            self.assertRegex(" ".join(dashboard.texts(".levels :first-child")), r"^([1246]0* ){3}[1246]0*m?s$")
+
+    def test_charts(self):
+        """The charts have a time axis, and the pointer shows the values of one moment in all of them"""
+        with Node() as node:
+            start = (time.time() // 600 - 5) * 600
+            items = [
+                {
+                    "time": datetime.fromtimestamp(start + 10 * step, UTC).isoformat(),
+                    "totals": {"publishRate": 700 if step < 120 else 30, "deliverRate": 1400, "connections": 12},
+                }
+                for step in range(240)
+            ]
+            page = self.open(
+                node,
+                size=(1280, 800),
+                before=f"""
+                  const plain = fetch;
+                  fetch = async (url, init) => url.endsWith("/v1/cluster/history") ? Response.json({json.dumps({"items": items})}) : plain(url, init);
+                """,
+            )
+            dashboard = Dashboard(page)
+            ticks = dashboard.texts("#publish-chart .ticks span")
+            self.assertRegex(" ".join(ticks), r"^\d\d:\d[05]( \d\d:\d[05])+$")
+
+            def point_at(share):
+                box = page.evaluate("document.querySelector('#publish-chart .plot').getBoundingClientRect().toJSON()")
+                page.call(
+                    "Input.dispatchMouseEvent", type="mouseMoved", x=box["x"] + share * box["width"], y=box["y"] + 9
+                )
+
+            point_at(0)
+            dashboard.wait_for(time.strftime("%H:%M:", time.localtime(start)), ".tip")
+            self.assertEqual(dashboard.texts(".tip strong"), ["700 /s", "1,400 /s", "12", "no data"])
+            point_at(0.55)
+            dashboard.wait_for("30 /s", "#publish-chart .tip")
+            point_at(-1)
+            until(lambda: dashboard.texts(".tip") == [], what="the values to disappear")
+
+    def test_one_broker(self):
+        """A single node has no words about leaders, followers and terms"""
+        with Node() as node:
+            dashboard = Dashboard(self.open(node))
+            dashboard.page.run("document.querySelector('#shard-details').open = true")
+            dashboard.wait_for("ok", "#shard-rows")
+            self.assertNotRegex(dashboard.texts("#home")[0], r"(?i)lead|follow|term|replica")
+
+    def test_backup(self):
+        """A backup that is behind replaces the green headline, and no note is cut off"""
+        with Node() as node:
+            status = node.json("/v1/cluster")
+            status["cluster"]["backup"] = {"state": "current", "place": "s3://backups/production"}
+            dashboard = Dashboard(self.open_with_status(node, status))
+            dashboard.wait_for("Backup: current, in s3://backups/production", "#backup")
+            self.assertEqual(dashboard.page.evaluate("health.textContent"), "healthy")
+
+            status["cluster"]["backup"] |= {"state": "behind", "behindSince": "2026-01-31T12:00:00Z", "reaches": None}
+            status["cluster"]["notices"] = [f"Limit {number} was reached. " * 10 for number in range(10)]
+            dashboard = Dashboard(self.open_with_status(node, status))
+            dashboard.wait_for("s3://backups/production has been behind since 2026-0", "#why li")
+            self.assertEqual(dashboard.page.evaluate("health.textContent"), "the backup is behind")
+            self.assertEqual(dashboard.texts("#alert"), ["backup behind"])
+            self.assertTrue(dashboard.page.evaluate("why.scrollHeight <= why.clientHeight"))
 
     def test_busiest_loop(self):
         """Each node shows how busy its busiest event loop is, and its largest work, unless it is idle"""

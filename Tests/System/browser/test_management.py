@@ -4,6 +4,9 @@ import http.client
 import contextlib
 import json
 
+import pytest
+
+from harness.accessibility import violations
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
 from harness.dashboard import CONTRAST, Dashboard
@@ -15,6 +18,29 @@ from harness.websocket import WebSocket
 RULES = "user ann admin, subscribe #\nuser bob manage plant/#, subscribe plant/#\n"
 # Markup, and a character that would reverse the text after it.
 NAME, SHOWN = "<img src=x>\u202e7", "<img src=x>\\u{202e}7"
+# The address of each page, and words that it has when it is loaded.
+EVERY_PAGE = {
+    "": "Busiest topics",
+    "topics": "messages /s",
+    "tree": "plant/",
+    "presence": "Nobody is present",
+    "topic?name=plant/1": "Show more",
+    "history?name=plant/1": "Position",
+    "clients": "pump",
+    "device?name=pump": "forbidden",
+    "devices": "1 online",
+    "traces": "There are no traces",
+    "consumers": "billing",
+    "groups": "There are no groups",
+    "webhooks": "There are no webhooks",
+    "dead-letters": "There are no dead letters",
+    "refusals": "office/1",
+    "revocations": "Nothing is revoked",
+    "settings": "Version 1",
+    "shards": "The cluster has",
+    "find?search=p": "plant/1",
+    "playground": "Subscribe to see messages",
+}
 LINES_OF_EACH_TEXT = """
   const texts = document.createTreeWalker(document.querySelector("#page tbody"), NodeFilter.SHOW_TEXT);
   const [range, lines] = [new Range(), {}];
@@ -290,6 +316,39 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         phone.sign_in("ann", "secret")
         phone.wait_for(topic, "#page h1")
         self.assertLessEqual(phone.page.evaluate("document.documentElement.scrollWidth"), 390)
+
+    def check_accessibility(self, size):
+        node = self.start(RULES)
+        device = wire.Client(node.mqtt, "pump", user="bob", password="secret", keep_alive=0)
+        self.addCleanup(device.close)
+        self.assertEqual(device.publish("office/1", "x", qos=1), 0x87)
+        node.publish("plant/1", "line\n" * 100, basic("bob") | {"Tidings-Event": "report"}, method="PUT")
+        node.get("/v1/events?consumer=billing&topic=plant/1", basic("ann"))
+        page = self.browser.open(node.url + "/", size=size)
+        dashboard = Dashboard(page)
+        dashboard.wait_for("Sign in", "#login")
+        found = {"sign-in": violations(page)}
+        dashboard.sign_in("ann", "secret")
+        self.assertIn("office/1", dashboard.wait_for("forbidden", "#highlights tr"))
+        for address, words in EVERY_PAGE.items():
+            page.evaluate(f"location.hash = '#/{address}'")
+            dashboard.wait_for(words, "main")
+            found[address] = violations(page)
+        page.evaluate("location.hash = '#/playground'")
+        dashboard.click("Subscribe")
+        dashboard.wait_for("report", "#list")
+        found["subscribed"] = violations(page)
+        dashboard.click("Consumers")
+        dashboard.click("Webhooks")
+        dashboard.click("Create a webhook")
+        found["dialog"] = violations(page)
+        self.assertEqual({name: faults for name, faults in found.items() if faults}, {})
+
+    @pytest.mark.slow
+    def test_accessibility_of_every_page(self):
+        """axe-core finds nothing on any page, in light and dark mode, on a laptop and on a phone"""
+        for size in ((1280, 800), (390, 844)):
+            self.check_accessibility(size)
 
     def test_every_page(self):
         """The node answers the requests of every page. A trace is started and deleted, and a webhook is created and shows why it fails"""

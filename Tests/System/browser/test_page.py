@@ -3,6 +3,7 @@
 import json
 import unittest
 
+from harness.accessibility import violations
 from harness.browser import BrowserTestCase
 from harness.dashboard import Dashboard
 from harness.node import Node, until
@@ -21,7 +22,7 @@ class PageTests(BrowserTestCase):
             page.until('document.querySelectorAll("#list li").length === 1')
             self.assertEqual(page.evaluate('document.querySelector("#list .topic").textContent'), "orders/42")
             self.assertIn("coffee", page.evaluate('document.querySelector("#list pre").textContent'))
-            page.until('document.querySelector("#published").textContent.includes("on disk at")')
+            page.until('document.querySelector("#publish .said").textContent.includes("on disk at")')
             cluster = node.json("/v1/cluster")["cluster"]["id"]
             page.until(f'document.querySelector("#cluster").textContent === "{cluster}"')
             # A message from another client. Its content must not be interpreted as markup.
@@ -56,13 +57,15 @@ class PageTests(BrowserTestCase):
             totals = node.json("/v1/cluster")["totals"]
             self.assertEqual((totals["published"], totals["delivered"]), (203, 0))
             dashboard.click("a topic, with spaces")
-            dashboard.click("Watch live")
-            page.until('document.querySelectorAll("#list li").length === 3')
-            node.publish("busy/0", "not asked for")
-            node.publish("a topic, with spaces", "late")
-            page.until('document.querySelector("#list pre").textContent === "late"')
-            self.assertEqual(page.evaluate('document.querySelectorAll("#list li").length'), 4)
+            dashboard.wait_for("early 2", ".tail pre")
             self.assertEqual(page.console, [])
+
+    def test_accessibility(self):
+        """axe-core finds nothing in the playground"""
+        with Node() as node:
+            page = self.browser.open(node.url + "/#/playground")
+            Dashboard(page).wait_for("Subscribe to see messages", "#playground")
+            self.assertEqual(violations(page), [])
 
     def test_error_messages(self):
         """The page shows the server's error message"""
@@ -71,7 +74,7 @@ class PageTests(BrowserTestCase):
             page.run(
                 'document.querySelector("[name=topic]").value = "orders/+"; document.querySelector("#publish button").click()'
             )
-            page.until('document.querySelector("#published").textContent.includes("wildcards")')
+            page.until('document.querySelector("#publish .said").textContent.includes("wildcards")')
             page.run(
                 'document.querySelector("[name=filter]").value = "a/#/b"; document.querySelector("#follow button").click()'
             )

@@ -58,6 +58,27 @@ export async function request(...parts) {
   return response.status === 204 ? {} : response.json();
 }
 
+/** Yields the complete lines of a stream, as many at a time as have arrived. */
+export async function* linesOf(response) {
+  const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = "";
+  for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
+    const lines = piece.value.split("\n");
+    lines[0] = rest + lines[0];
+    rest = lines.pop();
+    yield lines;
+  }
+}
+
+/** Parses JSON whose numbers will only be shown. They keep all their digits, if the browser can do that. */
+export function parseExactly(text) {
+  // This is slow for a long list of numbers, and numbers with fewer than 16 digits keep their value anyway.
+  if (text.length > LONGEST && !/\d{16}/.test(text)) return JSON.parse(text);
+  return JSON.parse(text, (_, value, context) =>
+    typeof value === "number" && context ? JSON.rawJSON(context.source) : value,
+  );
+}
+
 // -- Elements
 //
 // Anyone can choose names and payloads. They reach the page only through `say`, `element` and `payload`, and never as HTML.
@@ -88,7 +109,7 @@ export function element(tag, className, ...children) {
 }
 
 /** Shows text, JSON or bytes. Text keeps its lines, and emoji their joiners. */
-export function payload(data) {
+export function payload(data, longest = LONGEST) {
   if (data === undefined || data === "") return null;
   const hex = () => Array.from(data.slice(0, 64), (byte) => byte.toString(16).padStart(2, "0")).join(" ");
   const text =
@@ -97,9 +118,18 @@ export function payload(data) {
       : typeof data === "string"
         ? data
         : JSON.stringify(data);
-  const shown = text.length > LONGEST ? `${text.slice(0, LONGEST)}… (${count(text.length)} characters)` : text;
-  return Object.assign(element("pre"), { textContent: visible(shown, /(?![\n\t\u200d]|\r\n)[\p{Cc}\p{Cf}]/gu) });
+  const shown = text.length > longest ? `${text.slice(0, longest)}… (${count(text.length)} characters)` : text;
+  const box = element("pre", text.length > longest ? "cut" : "");
+  box.textContent = visible(shown, /(?![\n\t\u200d]|\r\n)[\p{Cc}\p{Cf}]/gu);
+  if (box.textContent.length > 100 || shown.includes("\n")) box.tabIndex = 0; // It may have to scroll.
+  return box;
 }
+
+/** Returns the data of an event, as the node sends it or as tidings.js has decoded it. */
+export const dataOf = ({ data, data_base64: base64 }) =>
+  base64 === undefined
+    ? data
+    : (Uint8Array.fromBase64?.(base64) ?? Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)));
 
 const LONGEST = 20_000; // characters of a payload that are shown
 
@@ -152,6 +182,9 @@ export function age(seconds) {
   const rest = next ? Math.floor((seconds % units[first][0]) / next[0]) : 0;
   return `${Math.floor(seconds / units[first][0])}${units[first][1]}${rest ? ` ${rest}${next[1]}` : ""}`;
 }
+
+const clockFace = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+export const timeOfDay = (time) => clockFace.format(new Date(time));
 
 export function bytes(value) {
   if (value === undefined) return NONE;

@@ -10,6 +10,7 @@ import {
   count,
   each,
   element,
+  linesOf,
   many,
   mark,
   now,
@@ -18,10 +19,11 @@ import {
   say,
   send,
   signedIn,
+  timeOfDay,
   whole,
 } from "/common.js";
+import { chart } from "/charts.js";
 import { TRANSPORTS, showPages } from "/pages.js";
-import "/messages.js";
 
 const SILENCE = 6_000; // ms without a message after which the node counts as disconnected
 const RETRY = 3_000; // ms between attempts to reconnect
@@ -50,17 +52,13 @@ async function listen() {
       if (access?.status === false && !access.user && !authorization) return askToSignIn("");
       const response = await send("GET", "/v1/cluster/events", {}, { signal });
       if (access) await enter(access, signal);
-      const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-      let rest = "";
-      for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
-        const lines = (rest + piece.value).split("\n");
-        rest = lines.pop();
+      for await (const lines of linesOf(response)) {
         const data = lines.findLast((line) => line.startsWith("data:"));
         if (!data) continue;
         clearTimeout(timer);
         timer = setTimeout(() => control.abort(), SILENCE);
         heardAt = performance.now();
-        link("live", "live");
+        link("live", "connected");
         show(JSON.parse(data.slice("data:".length)));
       }
     } catch (error) {
@@ -77,9 +75,10 @@ async function listen() {
 
 function lose() {
   if (document.body.dataset.link === "lost") return;
-  const since = new Date(Date.now() - (heardAt ? performance.now() - heardAt : 0)).toLocaleTimeString("en-GB");
+  const since = timeOfDay(now() - (performance.now() - heardAt));
   document.title = `disconnected · ${own} · Tidings`;
   link("lost", heardAt ? `${own} does not respond. Last update: ${since}` : "This node does not respond");
+  document.dispatchEvent(new Event("node-lost"));
 }
 
 function link(state, words) {
@@ -171,20 +170,43 @@ function show(status) {
   showShards(shards, new Map(nodes.map((node) => [node.id, node])), hues);
   showTransports(nodes, totals);
   showTotals(totals, nodes);
+  mark(document.body, "publishing", cluster.publishing);
+  // With one broker, there is nothing to say about leaders, followers and elections.
+  document.body.classList.toggle("one-broker", hues.size === 1);
+  document.dispatchEvent(new Event("node-status"));
 }
 
 // -- Overview
 
+const dateAndTime = (time) => new Date(time).toLocaleString("sv");
+
+function describeBackup({ state, place, lastHole }) {
+  if (state === "none") return "No continuous backup";
+  return `Backup: ${state}, in ${place}${lastHole ? ` · last hole ${dateAndTime(lastHole)}` : ""}`;
+}
+
+const backupWarning = ({ place, behindSince, reaches }) =>
+  `The backup in ${place} has been behind since ${dateAndTime(behindSince)}. ` +
+  (reaches
+    ? `It last reported having all messages up to ${dateAndTime(reaches)}.`
+    : "It has no full copy of this cluster yet.") +
+  " Check the log of 'tidings backup'.";
+
 function showHealth(cluster, nodes, totals) {
-  byId("verdict").dataset.state = cluster.state;
-  say(byId("health"), cluster.state);
+  // A backup does not count for the cluster's state, because clients are served without it. But nobody reads on below a green headline.
+  const isBackupBehind = cluster.backup?.state === "behind";
+  const alert = cluster.state !== "healthy" ? cluster.state : isBackupBehind ? "backup behind" : "";
+  mark(byId("verdict"), "state", cluster.state);
+  byId("verdict").classList.toggle("warning", alert === "backup behind");
+  say(byId("health"), alert === "backup behind" ? "the backup is behind" : cluster.state);
+  say(byId("backup"), cluster.backup && !isBackupBehind ? describeBackup(cluster.backup) : "");
   const partly = `Publishing is stopped on ${cluster.refusing} of ${cluster.shards} shards.`;
   say(
     byId("publishing"),
     { ok: "Publishing works.", partial: partly, stopped: "Publishing is stopped." }[cluster.publishing],
   );
   mark(byId("alert"), "state", cluster.state);
-  say(byId("alert"), cluster.state === "healthy" ? "" : cluster.state);
+  say(byId("alert"), alert);
   const alive = nodes.filter((node) => node.state === "alive").length;
   say(byId("summary-nodes"), `${alive === nodes.length ? "" : `${alive} of `}${many(nodes.length, "node")} alive`);
   const parts = [];
@@ -193,6 +215,7 @@ function showHealth(cluster, nodes, totals) {
   parts.push(many(totals.topics, "topic"));
   say(byId("summary-shards"), parts.join(" · "));
   const why = [...(cluster.why ?? []), ...(cluster.differences ?? []), ...(cluster.notices ?? [])];
+  if (isBackupBehind) why.push(backupWarning(cluster.backup));
   byId("why").hidden = why.length === 0;
   each(
     byId("why"),
@@ -201,7 +224,7 @@ function showHealth(cluster, nodes, totals) {
     () => element("li"),
     say,
   );
-  const title = [cluster.state !== "healthy" && cluster.state, cluster.name, own, "Tidings"];
+  const title = [alert, cluster.name, own, "Tidings"];
   document.title = title.filter(Boolean).join(" · ");
 }
 
@@ -216,7 +239,23 @@ const sampleOf = (totals, at) => ({
   client: totals.connections,
   latency: slowestOf(totals)?.[1].p99,
 });
-const CHARTS = { publish: rate, deliver: rate, client: count, latency: duration };
+const CHARTS = {
+  publish: chart("Published messages per second", { describe: (value) => `${rate(value)} /s` }),
+  deliver: chart("Delivered messages per second", { describe: (value) => `${rate(value)} /s` }),
+  client: chart("Connections", { describe: count }),
+  latency: chart("Time from publish to delivery", {
+    describe: duration,
+    scale: (value) => (value < 1000 ? `${value}ms` : `${value / 1000}s`),
+  }),
+};
+for (const [name, { box }] of Object.entries(CHARTS)) byId(`${name}-chart`).append(box);
+
+/** Returns the points of one chart, with an unknown one wherever the node was not heard for a while. */
+const pointsOf = (name) =>
+  samples.flatMap(({ at, [name]: value }, place) => {
+    const before = samples[place - 1]?.at ?? at;
+    return at - before > GAP ? [{ at: (before + at) / 2 }, { at, value }] : [{ at, value }];
+  });
 
 /** The time that the charts cover: an hour, or less if the node has started since. */
 const span = () => Math.min(HOUR, Math.max(60_000, now() - samples[0].at));
@@ -227,8 +266,6 @@ function showTotals(totals, nodes) {
   if (samples.length > 1 && samples.at(-1).at - samples.at(-2).at < span() / 360) samples.pop();
   samples.push(sampleOf(totals, now()));
   while (samples[0].at < now() - HOUR) samples.shift();
-  const minutes = Math.round(span() / 60_000);
-  say(byId("span"), `The charts show the last ${{ 1: "minute", 60: "hour" }[minutes] ?? `${minutes} minutes`}.`);
 
   // The sums since the start are not shown. A node that stops takes its part with it, which looks like lost messages.
   say(byId("publish-rate"), rate(totals.publishRate));
@@ -242,54 +279,8 @@ function showTotals(totals, nodes) {
   say(byId("latency"), duration(slowest?.[1].p99));
   say(byId("latency-note"), slowest ? `p50 ${duration(slowest[1].p50)}` : "no recent deliveries");
   say(byId("latency-over"), slowest ? ` · ${TRANSPORTS[slowest[0]] ?? slowest[0]}` : "");
-  for (const name in CHARTS) curve(byId(`${name}-spark`), name, now(), span());
-}
-
-// A chart tells the value under the pointer.
-for (const [name, format] of Object.entries(CHARTS)) {
-  const chart = byId(`${name}-spark`).parentElement;
-  chart.addEventListener("pointerleave", () => mark(chart, "value", undefined));
-  chart.addEventListener("pointermove", ({ clientX }) => {
-    const { right, width } = chart.getBoundingClientRect();
-    const sample = samples.find(({ at }) => at >= now() - (span() * (right - clientX)) / width) ?? samples.at(-1);
-    if (sample) mark(chart, "value", `${format(sample[name])} at ${new Date(sample.at).toLocaleTimeString("en-GB")}`);
-  });
-}
-
-/** Returns the next number of the series 1, 2, 5, 10, 20, …, so that a scale is easy to read and seldom changes. */
-function roundUp(value) {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * [1, 2, 5, 10].find((step) => step * power >= value);
-}
-
-/** Draws a line for each period without interruptions. The latest sample is at the right end. */
-function curve(picture, name, latest, length) {
-  const top = roundUp(Math.max(1, ...samples.map((sample) => sample[name] ?? 0)));
-  say(
-    picture.parentElement.querySelector(".top"),
-    name !== "latency" ? count(top) : top < 1000 ? `${top} ms` : `${top / 1000} s`,
-  );
-  let line = "";
-  let area = "";
-  let start = null;
-  let last = null;
-  const end = () => {
-    if (start !== null) area += `V32H${start}Z`;
-    start = last = null;
-  };
-  for (const sample of samples) {
-    if (sample[name] === undefined || (last && sample.at - last > GAP)) end();
-    if (sample[name] === undefined) continue;
-    const x = (120 * (1 - (latest - sample.at) / length)).toFixed(2);
-    const y = (31 - (30 * sample[name]) / top).toFixed(2);
-    line += `${start === null ? "M" : "L"}${x} ${y}`;
-    area += start === null ? `M${x} 32V${y}` : `L${x} ${y}`;
-    start ??= x;
-    last = sample.at;
-  }
-  end();
-  picture.querySelector(".line").setAttribute("d", line);
-  picture.querySelector(".area").setAttribute("d", area);
+  for (const [name, { draw }] of Object.entries(CHARTS))
+    draw({ points: pointsOf(name), from: now() - span(), to: now() });
 }
 
 // -- Nodes
@@ -347,7 +338,7 @@ function makeNode() {
   );
   row.append(head, element("td", "role"), element("td", "state"));
   for (const [label] of FIGURES) {
-    row.append(element("td", "number"));
+    row.append(element("td", ["Leads", "Follows"].includes(label) ? "number replicated" : "number"));
     row.lastChild.dataset.label = label;
   }
   row.append(element("td", "split"));
@@ -391,7 +382,7 @@ function showNodes(nodes, here, hues) {
 
 function makeShard() {
   const cell = element("li");
-  const pips = element("span", "pips");
+  const pips = element("span", "pips replicated");
   pips.setAttribute("aria-hidden", "true");
   cell.append(
     element("span", "leader"),
@@ -436,7 +427,7 @@ function showShards(reported, nodes, hues) {
   say(
     byId("shards-note"),
     wrong.map(([number, state]) => `${number} ${state}`).join(", ") ||
-      (shards.length === 0 ? "none yet" : "all have a leader and all replicas"),
+      (shards.length === 0 ? "none yet" : hues.size === 1 ? "" : "all have a leader and all replicas"),
   );
   each(
     byId("shards"),
@@ -450,13 +441,13 @@ function showShards(reported, nodes, hues) {
       mark(cell, "hue", isLed(shard) ? hues.get(shard.leader) : undefined);
       const replicas = shard.replicas ?? [];
       const isBehind = replicas.some((replica) => replica.lag > 0);
-      say(cell.querySelector(".leader"), leader);
-      say(cell.querySelector(".id"), String(shard.id));
+      say(cell.querySelector(".leader"), hues.size === 1 ? `Shard ${shard.id}` : leader);
+      say(cell.querySelector(".id"), hues.size === 1 ? "" : String(shard.id));
       const words =
         cell.dataset.state === "ok"
           ? isBehind
             ? describeLag(replicas, count)
-            : `term ${shard.term}`
+            : `${bytes(shard.bytes)} on disk`
           : cell.dataset.state;
       say(cell.querySelector(".status"), words);
       each(
@@ -474,9 +465,12 @@ function showShards(reported, nodes, hues) {
         (replica) =>
           `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, ${describeLag([replica], whole.format)}`}`,
       );
-      const text = `term ${shard.term}, ${shard.state}, committed ${whole.format(shard.committed)}, replicas: ${list.join("; ")}`;
+      const text =
+        hues.size === 1
+          ? ""
+          : `term ${shard.term}, ${shard.state}, committed ${whole.format(shard.committed)}, replicas: ${list.join("; ")}`;
       say(cell.querySelector(".unseen"), text);
-      const title = `shard ${shard.id}, leader ${leader}: ${text}`;
+      const title = text && `shard ${shard.id}, leader ${leader}: ${text}`;
       if (cell.title !== title) cell.title = title;
     },
   );
@@ -493,14 +487,14 @@ byId("shard-details").addEventListener(
 
 const COLUMNS = [
   ["number", (shard) => shard.id],
-  ["", (shard, nameOf) => (shard.leader ? nameOf(shard.leader) : NONE)],
-  ["number", (shard) => shard.term],
+  ["replicated", (shard, nameOf) => (shard.leader ? nameOf(shard.leader) : NONE)],
+  ["number replicated", (shard) => shard.term],
   ["", (shard) => shard.state],
   ["number", (shard) => whole.format(shard.first)],
   ["number", (shard) => whole.format(shard.committed)],
   ["number", (shard) => bytes(shard.bytes)],
   [
-    "",
+    "replicated",
     (shard, nameOf) =>
       (shard.replicas ?? [])
         .map((replica) => nameOf(replica.node) + (replica.lag > 0 ? ` (${describeLag([replica], whole.format)})` : ""))
@@ -581,7 +575,7 @@ explain.addEventListener("submit", async (event) => {
   event.preventDefault();
   const question = Object.fromEntries(new FormData(explain));
   const { allowed, reason, message: detail } = await request("GET", "/v1/access", question).catch((error) => error);
-  byId("explained").className = `said ${allowed === null ? "" : allowed ? "good" : "bad"}`;
+  byId("explained").className = `said ${allowed === null ? "wait" : allowed ? "good" : "bad"}`;
   say(byId("explained"), detail ?? `${allowed === null ? "Unknown" : allowed ? "Yes" : "No"}: ${reason}`);
 });
 

@@ -1,13 +1,17 @@
 // The pages for administrators. The address of a page is `#/NAME?PARAMETERS`, so that it can be bookmarked and passed on.
 
+import { traffic } from "/charts.js";
 import {
   NONE,
   age,
   byId,
   bytes,
   count,
+  dataOf,
   element,
   many,
+  now,
+  parseExactly,
   payload,
   rate,
   request,
@@ -15,6 +19,8 @@ import {
   signedIn,
   wildcardHint,
 } from "/common.js";
+import { publishForm } from "/messages.js";
+import { tail } from "/tail.js";
 import { connect } from "/tidings.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
@@ -405,44 +411,45 @@ async function readMessages(topic, { since, limit, after }, signal) {
     ? ["/v1/events", after ? { cursor: after } : { since }]
     : ["/v1/history", { before: after }];
   const text = await (await send("GET", path, { topic, limit, ...start }, { signal })).text();
-  // Numbers in payloads keep all their digits, if the browser can do that.
-  const { events, before, cursor } = JSON.parse(text, (_, value, context) =>
-    typeof value === "number" && context ? JSON.rawJSON(context.source) : value,
-  );
+  const { events, before, cursor } = parseExactly(text);
   return { items: events, next: since ? events.length > 0 && cursor : before };
 }
 
-const payloadOf = ({ data, data_base64: base64 }) =>
-  payload(base64 === undefined ? data : Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)));
+const payloadOf = (event) => payload(dataOf(event));
 
+const LONGEST_RUN = 20_000; // messages, which the page has to keep
 const RUN_STATES = { running: "good", complete: "good", failed: "bad" };
 
 /** Shows a run as tidings.js reports it to a page, until `leaving` is aborted. For other topics, the section stays empty. */
 function runOf(topic, leaving) {
   let reading, run, problem, frame;
+  let messages = 0;
   async function read() {
     const client = connect(location.origin, signedIn());
     try {
       for await (run of client.readRun(topic, { signal: leaving })) {
+        if (++messages > LONGEST_RUN)
+          throw new Error(`This run has more than ${count(LONGEST_RUN)} messages, so it is shown only up to there.`);
         cancelAnimationFrame(frame);
         frame = requestAnimationFrame(() => section.dispatchEvent(new Event("refresh")));
       }
     } catch (error) {
       problem = error;
+      section.dispatchEvent(new Event("refresh"));
     } finally {
       client.close();
     }
   }
   const section = facts(async (signal) => {
-    if (problem) throw problem;
     if (!reading) {
       const { items } = await readMessages(topic, { since: "earliest", limit: 1 }, signal);
       if (["queued", "started"].includes(items[0]?.type)) reading ??= read();
     }
+    if (!run && problem) throw problem;
     if (!run) return {};
     const report = run.pieces.findLast(({ type }) => type === "progress");
     return {
-      Run: badge(run.state, RUN_STATES[run.state]),
+      Run: problem ? problem.message : badge(run.state, RUN_STATES[run.state]),
       Reason: run.reason,
       Progress: report && payload(report.data),
       Text: payload(run.text),
@@ -493,19 +500,13 @@ const presence = (parameters) => [
   ),
 ];
 
-function topic({ name, since }, leaving) {
+function topic({ name }, leaving) {
   const path = `/v1/topics/${segment(name)}`;
+  /** Returns the topic's figures, or undefined if the topic stores nothing. */
   const load = async (signal) => {
     const { items, missing } = await request("GET", "/v1/cluster/topics", { topic: name, limit: 1 }, { signal });
-    if (items.length === 0)
-      throw new Error(missing ? `No answer from ${missing.join(", ")}.` : "Nothing is stored in this topic.");
+    if (items.length === 0 && missing) throw new Error(`No answer from ${missing.join(", ")}.`);
     return items[0];
-  };
-  const watch = () => {
-    location.hash = "#/playground";
-    addEventListener("hashchange", () => document.dispatchEvent(new CustomEvent("topic", { detail: name })), {
-      once: true,
-    });
   };
   const close = () =>
     ask(
@@ -519,68 +520,81 @@ function topic({ name, since }, leaving) {
       },
     );
   const erase = async () => {
-    const amount = await load().then(
-      (topic) => `up to ${many(topic.messages, "message")} (${bytes(topic.bytes)})`,
-      () => "all its messages",
-    );
+    const topic = await load().catch(() => undefined);
+    const amount = topic ? `up to ${many(topic.messages, "message")} (${bytes(topic.bytes)})` : "all its messages";
     remove(name, `This deletes ${amount}, and cannot be undone.`, `/v1/streams/${segment(name)}`, {}, () =>
       address("topics"),
     );
   };
+  const [chart, newest] = [traffic(name), tail(name, leaving)];
+  let previous;
+  let value = {}; // The current value can be large, so it is read again only after a new message.
+  const figures = facts(async (signal) => {
+    const askedAt = now();
+    const topic = await load(signal);
+    if (previous && (!topic || topic.messages < previous.messages || (previous.closed && !topic.closed)))
+      newest.dispatchEvent(new Event("deleted"));
+    previous = topic;
+    await chart.record(topic, askedAt, signal);
+    if (!topic) return { State: "nothing stored" };
+    if (topic.hasValue && value.updated !== topic.updated)
+      value = { updated: topic.updated, shown: await readValue(path, signal) };
+    return {
+      ...Object.fromEntries(FIGURES.map(([label, content]) => [label, content(topic)])),
+      State: topic.closed ? "closed" : "open",
+      "Current value": topic.hasValue && value.shown?.cloneNode(true),
+    };
+  }, 1_000);
+  figures.append(chart.box);
   return [
     title(
       name,
       pathTo(name),
-      button("Watch live", watch),
       button("Trace", () => startTrace("topic", name)),
       button("Close", close),
       button("Delete", erase),
     ),
-    facts(async (signal) => {
-      const topic = await load(signal);
-      const figures = Object.fromEntries(FIGURES.map(([label, content]) => [label, content(topic)]));
-      return {
-        ...figures,
-        State: topic.closed ? "closed" : "open",
-        "Current value": topic.hasValue && (await readValue(path, signal)),
-      };
-    }),
+    figures,
     runOf(name, leaving),
+    element("div", "beside", newest, element("section", "", element("h2", "", "Publish"), publishForm(name))),
     list(MEMBERS, { topic: name }, { heading: "Present", rows: 5 }),
     list(
       { ...CLIENTS, empty: "No connected client subscribes to it." },
       { topic: name },
       { heading: "Subscribers", rows: 5 },
     ),
-    list(
-      {
-        load: (parameters, signal) => readMessages(name, parameters, signal),
-        key: ({ position }) => position,
-        empty: "No messages are stored.",
-        columns: [
-          ["Time", ({ time }) => clock(time), "short"],
-          ["Position", ({ position }) => position, "short"],
-          ["Type", ({ type }) => type],
-          ["Payload", payloadOf, "long"],
-        ],
-      },
-      { since },
-      {
-        heading: "Messages",
-        rows: 20,
-        choices: {
-          since: {
-            "": "Newest first",
-            earliest: "Oldest first",
-            "5m": "From 5 minutes ago",
-            "1h": "From 1 hour ago",
-            "24h": "From 24 hours ago",
-          },
-        },
-      },
-    ),
   ];
 }
+
+const topicHistory = ({ name, since }) => [
+  title("History", ["The stored messages of ", link(name, "topic", { name }), "."]),
+  list(
+    {
+      load: (parameters, signal) => readMessages(name, parameters, signal),
+      key: ({ position }) => position,
+      empty: "No messages are stored.",
+      columns: [
+        ["Time", ({ time }) => clock(time), "short"],
+        ["Position", ({ position }) => position, "short"],
+        ["Type", ({ type }) => type],
+        ["Payload", payloadOf, "long"],
+      ],
+    },
+    { since },
+    {
+      rows: 20,
+      choices: {
+        since: {
+          "": "Newest first",
+          earliest: "Oldest first",
+          "5m": "From 5 minutes ago",
+          "1h": "From 1 hour ago",
+          "24h": "From 24 hours ago",
+        },
+      },
+    },
+  ),
+];
 
 // -- Consumers, groups and webhooks
 
@@ -975,7 +989,7 @@ const DEVICES = {
     [
       "Last seen",
       ({ since, lastSeen, reason }) =>
-        since ? ["now", small("connected ", when(since))] : [when(lastSeen), reason && small(reason)],
+        since ? ["connected", small("started ", when(since))] : [when(lastSeen), reason && small(reason)],
       "short",
     ],
     ["Address", ({ address, node }) => [address, node && small("at ", node)], "short"],
@@ -1364,10 +1378,10 @@ const STRUGGLING = {
   },
 };
 
-/** Trouble comes first. The style sheet hides a list that is empty. */
 /** An empty list is left out, even if a node has not answered. The overview names such a node already. */
 const highlight = (kind, parameters, options) => list(kind, parameters, { ...options, isOptional: true });
 
+/** Trouble comes first. */
 const highlights = () => [
   highlight(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
   highlight(
@@ -1381,7 +1395,7 @@ const highlights = () => [
     { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) },
   ),
   highlight(
-    only(REFUSALS, "Client", "When", "Reason"),
+    only(REFUSALS, "Client", "When", "Reason", "Topic"),
     {},
     { heading: "Latest refusals", more: link("All refusals", "refusals") },
   ),
@@ -1412,7 +1426,7 @@ const TABS = [
   { refusals, revocations },
   { settings, shards },
 ];
-const PAGES = new Map([...TABS, { topic, client, device, trace, find }].flatMap(Object.entries));
+const PAGES = new Map([...TABS, { topic, history: topicHistory, client, device, trace, find }].flatMap(Object.entries));
 let isAdministrator = false;
 let visit = new AbortController(); // aborted when the user leaves the page
 
@@ -1435,7 +1449,7 @@ async function navigate() {
   byId("page").replaceChildren();
   byId("highlights").replaceChildren(...(isAdministrator && shown === "home" ? highlights() : []));
   // The page of one item, such as `device`, belongs to its list.
-  const isCurrent = (each) => each === name || each === `${name}s`;
+  const isCurrent = (each) => each === name || each === (name === "history" ? "topics" : `${name}s`);
   const siblings = TABS.map(Object.keys).find((names) => names.some(isCurrent)) ?? [];
   const current = shown === "home" ? "" : (siblings[0] ?? name);
   for (const tab of document.querySelectorAll("header nav a"))
@@ -1459,7 +1473,7 @@ async function navigate() {
   );
   // On a phone, the focus in a field would open the keyboard.
   (
-    (matchMedia("(pointer: coarse)").matches ? null : byId("page").querySelector("input")) ??
+    (matchMedia("(pointer: coarse)").matches ? null : byId("page").querySelector("[type=search]")) ??
     byId("page").querySelector("h1")
   ).focus();
 }

@@ -1,9 +1,10 @@
 // What the pages are made of: lists and facts that keep themselves current, and questions before a change.
 
-import { age, byId, each, element, now, query, request, say } from "/common.js";
+import { age, byId, each, element, mark, now, query, request, say, timeOfDay } from "/common.js";
 
 const ROWS = 50; // on one page of a list
 const REFRESH = 5_000; // ms between two loads
+const STALE = 10_000; // ms after which a section says when it was loaded
 const TYPING = 200; // ms after the last key until a search starts
 
 // -- Small parts
@@ -17,13 +18,25 @@ export const actions = (...buttons) => element("div", "actions", buttons);
 export const button = (words, onclick, className = "quiet") =>
   Object.assign(element("button", className, words), { type: "button", onclick });
 
-/** Shows how long ago a time was, or how soon it is. */
-export function when(time) {
-  if (!time) return null;
-  const seconds = Math.round((now() - Date.parse(time)) / 1000);
-  const words = Math.abs(seconds) < 2 ? "now" : seconds > 0 ? `${age(seconds)} ago` : `in ${age(-seconds)}`;
-  return Object.assign(element("time", "", words), { title: new Date(time).toLocaleString("sv") });
+/** The browser's clock is corrected only if it is wrong by more than 3 s, so a time within that is not in the future. */
+function distance(time) {
+  const seconds = Math.floor((now() - Date.parse(time)) / 1000);
+  return seconds >= -3 ? `${age(seconds)} ago` : `in ${age(-seconds)}`;
 }
+
+/** Shows how long ago a time was, or how soon it is. */
+export const when = (time) =>
+  time
+    ? Object.assign(element("time", "relative", distance(time)), {
+        dateTime: time,
+        title: new Date(time).toLocaleString("sv"),
+      })
+    : null;
+
+// These texts age by the clock, because the next load can be far off, or can fail.
+setInterval(() => {
+  for (const time of document.querySelectorAll("time.relative")) say(time, distance(time.dateTime));
+}, 1000);
 
 export const clock = (time) =>
   element(
@@ -55,7 +68,8 @@ const incomplete = (missing) => (missing?.length ? `No answer from ${[...new Set
 
 /** Calls `load` now and then again and again, while `section` is on the page. Returns a function that loads at once. */
 function keepCurrent(section, notice, load, every = REFRESH) {
-  let control, timer;
+  let control, timer, staleTimer;
+  let durations = [0, 0]; // of the last two loads
   async function run() {
     control?.abort();
     clearTimeout(timer);
@@ -65,13 +79,23 @@ function keepCurrent(section, notice, load, every = REFRESH) {
     const began = performance.now();
     if (!document.hidden) {
       section.ariaBusy = true;
-      const problem = await load(signal).catch((error) => error.message);
+      const problem = await load(signal).then(
+        (warning) => {
+          const loadedAt = `As of ${timeOfDay(now())}`;
+          mark(section, "loadedAt", undefined);
+          clearTimeout(staleTimer);
+          staleTimer = setTimeout(mark, STALE, section, "loadedAt", loadedAt);
+          return warning;
+        },
+        (error) => error.message,
+      );
       if (signal.aborted) return;
       say(notice, problem ?? "");
       section.ariaBusy = false;
     }
-    // What takes the cluster long is asked for less often.
-    timer = setTimeout(run, Math.max(every, 20 * (performance.now() - began)));
+    // What takes the cluster long twice in a row is asked for less often. Quick refreshes are only for cheap requests.
+    durations = [durations[1], performance.now() - began];
+    timer = setTimeout(run, every < REFRESH ? every : Math.max(every, 20 * Math.min(...durations)));
   }
   section.addEventListener("refresh", run);
   timer = setTimeout(run); // by then the caller has put the section on the page
@@ -85,19 +109,24 @@ document.addEventListener("visibilitychange", refresh);
 const makeNotice = () => Object.assign(element("p", "notice"), { role: "status" });
 
 /** Shows the pairs of labels and values that `load` returns. Those without a value are left out. */
-export function facts(load) {
+export function facts(load, every) {
   const [notice, values] = [makeNotice(), element("dl", "facts")];
   const section = element("section", "", notice, values);
-  keepCurrent(section, notice, async (signal) => {
-    const pairs = Object.entries(await load(signal)).filter(([, value]) => value || value === 0);
-    each(
-      values,
-      pairs,
-      ([label]) => label,
-      ([label]) => element("div", "", element("dt", "", label), element("dd")),
-      (pair, [, value]) => update(pair.lastChild, value),
-    );
-  });
+  keepCurrent(
+    section,
+    notice,
+    async (signal) => {
+      const pairs = Object.entries(await load(signal)).filter(([, value]) => value || value === 0);
+      each(
+        values,
+        pairs,
+        ([label]) => label,
+        ([label]) => element("div", "", element("dt", "", label), element("dd")),
+        (pair, [, value]) => update(pair.lastChild, value),
+      );
+    },
+    every,
+  );
   return section;
 }
 

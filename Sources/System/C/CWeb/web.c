@@ -25,6 +25,12 @@ static const uint8_t widgets_js[] = {
 static const uint8_t common_js[] = {
 #embed "../../../Protocols/Admin/Web/common.js"
 };
+static const uint8_t charts_js[] = {
+#embed "../../../Protocols/Admin/Web/charts.js"
+};
+static const uint8_t tail_js[] = {
+#embed "../../../Protocols/Admin/Web/tail.js"
+};
 static const uint8_t tidings_js[] = {
 #embed "../../../Clients/JavaScript/tidings.js"
 };
@@ -42,6 +48,8 @@ tidings_web_file tidings_web_file_at(const char *path) {
   if (strcmp(path, "/pages.js") == 0) return (tidings_web_file){pages_js, sizeof pages_js};
   if (strcmp(path, "/widgets.js") == 0) return (tidings_web_file){widgets_js, sizeof widgets_js};
   if (strcmp(path, "/common.js") == 0) return (tidings_web_file){common_js, sizeof common_js};
+  if (strcmp(path, "/charts.js") == 0) return (tidings_web_file){charts_js, sizeof charts_js};
+  if (strcmp(path, "/tail.js") == 0) return (tidings_web_file){tail_js, sizeof tail_js};
   if (strcmp(path, "/tidings.js") == 0) return (tidings_web_file){tidings_js, sizeof tidings_js};
   return (tidings_web_file){index_html, sizeof index_html};
 }
