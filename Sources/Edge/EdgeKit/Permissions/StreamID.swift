@@ -1,4 +1,4 @@
-internal import Core
+package import Core
 
 /// Names an event stream for its client, which cannot send on the stream and so needs a separate request to keep it
 /// alive. That request can reach any node.
