@@ -867,7 +867,10 @@ class HTTP {
   }
 
   #exchange(path, init) {
-    return exchange(`${this.origin}/${path}`, { ...init, ...(this.#options.withCredentials && { credentials: "include" }) });
+    return exchange(`${this.origin}/${path}`, {
+      ...init,
+      ...(this.#options.withCredentials && { credentials: "include" }),
+    });
   }
 
   #probePath() {
@@ -882,8 +885,7 @@ class HTTP {
         else resolve(undefined);
       };
       const answered = () => finish();
-      const probe = () =>
-        this.#exchange("healthz", { method: "HEAD", signal: scope.signal }).then(answered, answered);
+      const probe = () => this.#exchange("healthz", { method: "HEAD", signal: scope.signal }).then(answered, answered);
       probe();
       scope.after(secondProbeDelay, () => Array.from({ length: connectionsPerHost - 1 }, probe));
       scope.afterTimeout(probeTimeout, () => finish(new Error("the node did not respond")));
@@ -3925,7 +3927,7 @@ const firstEventProperty = "first-event";
 const emptyRun = { state: "running", text: "", pieces: [] };
 
 async function* iterateRun(client, http, topic, options) {
-  const { startWithin = defaultStartWithin, signal, timeout } = options;
+  const { startWithin = defaultStartWithin, signal, timeout, describe = (run) => run } = options;
   const scope = new Scope(signal);
   const expired = new Error("the run has expired");
   const expire = () => scope.end(expired);
@@ -3933,7 +3935,9 @@ async function* iterateRun(client, http, topic, options) {
   let run = null;
   let hasStarted = false;
   let needsStart = false;
+  let isClosed = false;
   const onClose = (_, { closing }) => {
+    isClosed = true;
     needsStart = closing?.properties?.[firstEventProperty] === "started";
   };
   try {
@@ -3941,9 +3945,10 @@ async function* iterateRun(client, http, topic, options) {
     for await (const event of client.events(topic, reading)) {
       hasStarted ||= event.type === "started";
       run = runAfter(run ?? emptyRun, event);
-      yield run;
+      yield describe(run, event);
       if (run.state !== "running") return;
     }
+    if (!isClosed) throw new TidingsError(`The client was closed before the end of the run '${topic}'.`);
     if (!run || (needsStart && !hasStarted)) throw expired;
     yield { ...run, state: "complete" };
   } catch (error) {

@@ -1,5 +1,6 @@
 // Reading a run: the answer of a model, or the progress of a job.
 
+import { TidingsError } from "./errors.js";
 import { pause, Scope } from "./time.js";
 
 const defaultStartWithin = 5_000; // after which a run that is not stored counts as expired
@@ -12,11 +13,12 @@ const firstEventProperty = "first-event";
 const emptyRun = { state: "running", text: "", pieces: [] };
 
 /**
- * @param {Public.RunOptions} options
+ * `describe(run, event)` returns what the loop gets after a message.
+ * @param {Public.RunOptions & {describe?(run: Public.Run, event: any): any}} options
  * @returns {AsyncGenerator<Public.Run, void, undefined>}
  */
 export async function* iterateRun(client, http, topic, options) {
-  const { startWithin = defaultStartWithin, signal, timeout } = options;
+  const { startWithin = defaultStartWithin, signal, timeout, describe = (run) => run } = options;
   const scope = new Scope(signal);
   const expired = new Error("the run has expired");
   const expire = () => scope.end(expired);
@@ -24,7 +26,9 @@ export async function* iterateRun(client, http, topic, options) {
   let run = null;
   let hasStarted = false;
   let needsStart = false;
+  let isClosed = false;
   const onClose = (_, { closing }) => {
+    isClosed = true;
     needsStart = closing?.properties?.[firstEventProperty] === "started";
   };
   try {
@@ -32,9 +36,11 @@ export async function* iterateRun(client, http, topic, options) {
     for await (const event of client.events(topic, reading)) {
       hasStarted ||= event.type === "started";
       run = runAfter(run ?? emptyRun, event);
-      yield run;
+      yield describe(run, event);
       if (run.state !== "running") return;
     }
+    // The loop also ends with the client, and half an answer must not look complete then.
+    if (!isClosed) throw new TidingsError(`The client was closed before the end of the run '${topic}'.`);
     // A relay begins with a message, so a topic that is closed and empty has lost them.
     if (!run || (needsStart && !hasStarted)) throw expired;
     yield { ...run, state: "complete" };
