@@ -56,6 +56,16 @@ export interface ServerClient extends Client {
     source: Source | ((signal: AbortSignal) => Source | Promise<Source>),
     options?: RelayOptions,
   ): Promise<Relayed>;
+  /**
+   * Stores a framework's streamed response as a new run below `topic`, and announces that run on `topic`. It resolves as soon as pages can
+   * read the run: send the result as JSON, for `tidings/ai`. `respond` is called only then, and its signal is aborted by a page's Stop
+   * button and at a limit. Later failures go to the pages, and to the client's `onError`. It needs `manage` and `subscribe` for `topic/#`.
+   */
+  resumable(
+    topic: string,
+    respond: (signal: AbortSignal) => ResponseBody | PromiseLike<ResponseBody>,
+    options?: ResumableOptions,
+  ): Promise<{ run: string }>;
   /** Calls the job, and shows what it reports as a run, which ends with the job. It throws like `relay`, and `value` is what the job has returned. */
   writeRun<Value>(
     topic: string,
@@ -141,7 +151,22 @@ export interface RunWriter {
 
 export type Source = Iterable<unknown> | AsyncIterable<unknown>;
 
-/** `lease` is 20,000 by default, and the relay renews it. Aborting `signal` is the same as `stop`. */
+export type ResponseBody =
+  | Response
+  | ReadableStream<string | Uint8Array>
+  | AsyncIterable<string | Uint8Array>
+  | Iterable<string | Uint8Array>;
+
+export interface ResumableOptions extends Pick<PublishOptions, "ttl"> {
+  /** Milliseconds after which the response fails; one hour by default. */
+  timeLimit?: number;
+  /** A larger response fails; 64 MiB by default. */
+  maxBytes?: number;
+  /** Gets a promise of the response's end, to keep a serverless function running: `after` in Next.js. */
+  waitUntil?(done: Promise<unknown>): void;
+}
+
+/** `lease` is 20,000 by default, and the relay renews it. Aborting `signal` is the same as `stop`, but with a `RunError` as the reason, the run fails. */
 export interface RelayOptions extends Pick<PublishOptions, "ttl" | "contentType" | "lease" | "signal"> {
   /** Milliseconds for which the work waits for a node that stores nothing; 10,000 by default. */
   wait?: number;

@@ -15,6 +15,7 @@ import {
   PositionGoneError,
   QueueFullError,
   RefusedError,
+  TidingsError,
   TopicClosedError,
   UnavailableError,
 } from "./tidings.js";
@@ -39,6 +40,9 @@ const PIECE_OVERHEAD = 200; // what a waiting piece counts besides its data
 const JOINING = 8_192; // characters of text that a relay joins into one message
 const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
 const LONGEST_REASON = 500; // characters, so that the message that closes a topic is never too large
+const RESPONSE_TIME_LIMIT = 3_600_000; // ms after which a resumable response fails
+const LARGEST_RESPONSE = 64 << 20; // bytes beyond which a resumable response fails
+const RESPONSE_PIECE = 32_768; // bytes of a response in one piece, at most
 const INCOMPLETE = "The producer could not store all of its output.";
 
 /** Creates a client that also has the calls of a server. The options are those of tidings.js. */
@@ -188,6 +192,37 @@ class ServerClient extends Client {
     return new RunWriter(this, this.#standIn, topic, options).relay(source);
   }
 
+  async resumable(topic, respond, options = {}) {
+    const { ttl, timeLimit = RESPONSE_TIME_LIMIT, maxBytes = LARGEST_RESPONSE, waitUntil } = options;
+    if (typeof respond !== "function")
+      throw new TypeError("Pass a function that returns the response. It receives the signal that stops the model.");
+    const run = `${checkedTopic(topic)}/runs/${(await webCrypto()).randomUUID()}`;
+    return new Promise((resolve, reject) => {
+      // A closed tab no longer ends the model, so these limits must.
+      const limits = new AbortController();
+      const exceed = (what) => limits.abort(new RunError(`The response has exceeded its ${what}.`));
+      let timer;
+      let fail = reject;
+      const announce = async () => {
+        const published = this.publish(topic, { run }, { ttl });
+        resolve(published.then(() => ({ run })));
+        await published;
+        fail = (cause) => this.warn(responseFailure(run, cause));
+      };
+      // The relay reads this once the run exists, so a page never finds an announcement without its run.
+      async function* source(signal) {
+        if (timeLimit <= LONGEST_TIMER) timer = setTimeout(exceed, timeLimit, `time limit of ${timeLimit / 1000} s`);
+        await announce();
+        const chunks = chunksOf(await respond(signal), signal);
+        yield* piecesOf(chunks, maxBytes, () => exceed(`size limit of ${maxBytes} bytes`));
+      }
+      const done = this.relay(run, source, { ttl, signal: limits.signal })
+        .catch((error) => fail(error))
+        .finally(() => clearTimeout(timer));
+      waitUntil?.(done);
+    });
+  }
+
   async writeRun(topic, job, options) {
     if (typeof job !== "function")
       throw new TypeError(
@@ -286,6 +321,53 @@ function checkedTopic(topic) {
   return topic;
 }
 
+// -- Resumable responses. ai.js reads them.
+
+/** Returns the body of what the application has responded with, as an iterable. */
+function chunksOf(response, signal) {
+  if (response?.ok === false) {
+    response.body?.cancel().catch(() => {});
+    throw new RunError(`The response has the status ${response.status}.`);
+  }
+  const body = response?.ok ? (response.body ?? []) : response;
+  if (!body?.getReader) return body;
+  // A stream's own iterator would cancel it only after the next chunk, which a model that hangs never sends.
+  const reader = body.getReader();
+  const cancel = () => reader.cancel(signal.reason).catch(() => {});
+  if (signal.aborted) cancel();
+  signal.addEventListener("abort", cancel);
+  return { [Symbol.asyncIterator]: () => ({ next: () => reader.read(), return: () => cancel().then(() => ({})) }) };
+}
+
+/** Yields text where it can, because a relay joins text into fewer messages. A piece that divides a character stays bytes. */
+async function* piecesOf(chunks, maxBytes, onTooLarge) {
+  const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+  const textOrBytes = (bytes) => {
+    try {
+      return decoder.decode(bytes);
+    } catch {
+      return bytes;
+    }
+  };
+  let size = 0;
+  for await (const chunk of chunks) {
+    const bytes = typeof chunk === "string" ? utf8(chunk) : chunk;
+    if (!ArrayBuffer.isView(bytes))
+      throw new TypeError(
+        "A response must consist of text or bytes. Return the framework's Response, not its objects.",
+      );
+    size += bytes.length;
+    if (size > maxBytes) return onTooLarge();
+    for (let start = 0; start < bytes.length; start += RESPONSE_PIECE)
+      yield textOrBytes(bytes.subarray(start, start + RESPONSE_PIECE));
+  }
+}
+
+function responseFailure(run, cause) {
+  const error = new TidingsError(`The response has failed: ${cause?.message ?? cause}`, { cause });
+  return Object.assign(error, { topics: [run] });
+}
+
 // -- Runs
 
 /**
@@ -310,13 +392,14 @@ class RunWriter {
   }
 
   async relay(source) {
-    const isStopped = () => this.#stop.signal.aborted;
-    try {
+    const { signal } = this.#stop;
+    const work = async () => {
       // After a request to stop, it is normal that the source fails.
-      return await this.#run(
-        () => this.#read(source).catch((error) => isStopped() || Promise.reject(error)),
-        isStopped,
-      );
+      await this.#read(source).catch((error) => signal.aborted || Promise.reject(error));
+      if (signal.reason instanceof RunError) throw signal.reason;
+    };
+    try {
+      return await this.#run(work, () => signal.aborted);
     } finally {
       if (!this.#hasBegun && typeof source !== "function") release(iteratorOf(source));
     }
@@ -340,7 +423,8 @@ class RunWriter {
 
   async #run(work, isStopped) {
     const stop = () => {
-      this.#stop.abort();
+      // Frameworks take only an `AbortError` for a cancellation, so the caller's other reasons stay here.
+      this.#stop.abort(this.signal?.reason instanceof RunError ? this.signal.reason : undefined);
       this.#notify();
     };
     if (this.signal?.aborted) stop();

@@ -217,7 +217,7 @@ class ClientTests(JavaScriptTestCase):
         self.assertIn(
             json.loads((package / "package.json").read_text())["version"], javascript.run(BINARY, "--version").split()
         )
-        for name in ("tidings", "react", "server", "yjs"):
+        for name in ("tidings", "ai", "react", "server", "yjs"):
             exported, declared = (
                 set(
                     re.findall(

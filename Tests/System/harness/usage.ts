@@ -11,6 +11,7 @@ import {
   type TidingsEvent,
   TopicClosedError,
 } from "tidings";
+import { ChatTransport, resume } from "tidings/ai";
 import { useHistory, useLiveState, usePresence, useRun, useSubscription } from "tidings/react";
 import { connect as connectServer, createGrants, createToken, Piece } from "tidings/server";
 
@@ -102,6 +103,16 @@ export async function countSteps(): Promise<number> {
       return run.shouldStop() ? 1 : 2;
     })
   ).value;
+}
+
+export async function chat(): Promise<Response | null> {
+  const { run } = await server.resumable("typed/chat", async (signal) => fetch("/model", { signal }), { timeLimit: 1 });
+  const transport = new ChatTransport<string>(client, {
+    topic: (chatId) => `typed/${chatId}`,
+    prepareSendMessagesRequest: ({ messages }) => ({ body: { length: messages[0].length } }),
+  });
+  await transport.sendMessages({ chatId: run, messages: ["Hello"], trigger: "submit-message" });
+  return resume(client, "typed/chat", { signal, replayFinished: true });
 }
 
 export function useWrongly() {

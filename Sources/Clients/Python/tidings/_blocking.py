@@ -18,6 +18,7 @@ from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
 from ._joining import MAX_STATE_BYTES
 from ._messages import Gap, Message
 from ._polling import ConnectionState, OnConnectionState
+from ._responses import MAX_RESPONSE, RESPONSE_TIME_LIMIT
 from ._runs import START_WITHIN, Run
 from ._state import AsyncState, Change
 from ._subscription import AsyncSubscription, OnRefused
@@ -356,6 +357,18 @@ class Client:
             if close := getattr(source, "close", None):
                 close()
         return writer._result()
+
+    def resumable(
+        self,
+        topic: str,
+        body: Iterable[object],
+        *,
+        ttl: float | None = None,
+        time_limit: float | None = RESPONSE_TIME_LIMIT,
+        max_bytes: int = MAX_RESPONSE,
+    ) -> dict[str, str]:
+        """Stores a framework's streamed response as a run, and reads the body on a thread of its own. See `AsyncClient.resumable`."""
+        return block_on(self._client.resumable(topic, body, ttl=ttl, time_limit=time_limit, max_bytes=max_bytes))
 
     @contextlib.contextmanager
     def _writing(self, topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> Iterator[RunWriter]:

@@ -18,7 +18,7 @@ from typing import Any, Unpack
 
 from ._background import background_loop, bound_to, in_background
 from ._callbacks import OnOwnThread
-from ._drafts import Encoded, Published, PublishOptions, draft_of
+from ._drafts import Encoded, Published, PublishOptions, draft_of, new_key
 from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
 from ._handlers import Handlers
@@ -27,11 +27,12 @@ from ._joining import MAX_STATE_BYTES
 from ._messages import CLEARED, Message
 from ._polling import Connection, OnConnectionState, Poller
 from ._publishing import Publisher
+from ._responses import MAX_RESPONSE, RESPONSE_TIME_LIMIT, failing_after, pieces_of
 from ._runs import START_WITHIN, Run, read_run
 from ._state import AsyncState
 from ._subscription import AsyncSubscription, OnRefused
 from ._tokens import Token, as_list, name_of
-from ._transport import OnRetry, Transport
+from ._transport import OnRetry, Transport, log
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
 from ._values import Current, get_value
 from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job, Options, Worker
@@ -65,6 +66,7 @@ class AsyncClient:
         self._poller = Poller(self._transport)
         self._writers: Writers | None = None
         self._workers: set[Worker] = set()
+        self._responses: set[asyncio.Task[None]] = set()
         self._retry_for = retry_for
         self._connect_in_background: Callable[[asyncio.AbstractEventLoop, float], Transport] = lambda loop, seconds: (
             Transport(urls, bound_to(loop, token), auth, tls, timeout, seconds, bound_to(loop, grants), on_retry)
@@ -80,10 +82,13 @@ class AsyncClient:
         """Closes the connections. Unfinished runs first tell their readers that they have failed. Calls in progress raise `TidingsError`.
         So wait for the results of `enqueue` first.
 
-        Workers first finish their running jobs, so do not wait for this call in a handler.
+        Workers first finish their running jobs, so do not wait for this call in a handler. Responses of `resumable` are finished too,
+        as a web server finishes its requests.
         """
         try:
             await asyncio.gather(*(in_background(worker.stop()) for worker in self._workers))
+            if self._responses:
+                await asyncio.wait(self._responses)
             if self._writers:
                 await in_background(self._writers.close())
         finally:
@@ -300,10 +305,52 @@ class AsyncClient:
                 if not writer._has_ended:
                     await _read(source, writer)
         finally:
-            close = getattr(source, "aclose", None) or getattr(source, "close", None)
-            if close and inspect.isawaitable(closing := close()):
-                await closing
+            await _close(source)
         return writer._result()
+
+    async def resumable(
+        self,
+        topic: str,
+        body: AsyncIterable[object] | Iterable[object],
+        *,
+        ttl: float | None = None,
+        time_limit: float | None = RESPONSE_TIME_LIMIT,
+        max_bytes: int = MAX_RESPONSE,
+    ) -> dict[str, str]:
+        """Stores the body of a framework's streamed response, text or bytes, as a new run below `topic`, and announces that run on `topic`.
+
+        It returns as soon as pages can read the run: send the result as JSON, for `tidings/ai`. The body is then relayed in the background.
+        A page's Stop button cancels the body, and so do `time_limit` seconds and more than `max_bytes`. Failures from then on go to the
+        pages and to the log. It needs `manage` and `subscribe` for `TOPIC/#`.
+        """
+        run = f"{topic}/runs/{new_key()}"
+        writer = self._create_writer(run, ttl, LEASE, WAIT, is_relay=True)
+        source = body if isinstance(body, AsyncIterable) else OnOwnThread(body)
+        announced: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+        async def produce() -> None:
+            try:
+                async with _writing(writer):
+                    # The run exists by now, so a page never finds an announcement without its run.
+                    await self.publish(topic, {"run": run}, ttl=ttl)
+                    announced.set_result(None)
+                    async with failing_after(time_limit), contextlib.aclosing(pieces_of(source, max_bytes)) as pieces:
+                        await _read(pieces, writer)
+            except Exception as error:
+                if announced.done():
+                    log.exception("The response %s has failed.", run)
+                else:
+                    announced.set_exception(error)
+            finally:
+                announced.cancel()
+                await _close(source)
+
+        task = asyncio.create_task(produce())
+        self._responses.add(task)
+        task.add_done_callback(self._responses.discard)
+        # Some frameworks cancel a request whose page is reloaded. That page still wants its answer.
+        await asyncio.shield(announced)
+        return {"run": run}
 
     def _create_writer(self, topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> RunWriter:
         self._transport.check_open()
@@ -370,6 +417,12 @@ async def _writing(writer: RunWriter) -> AsyncIterator[RunWriter]:
     # A second cancellation must not keep the writer from learning that the work has ended.
     if failure := await asyncio.shield(in_background(writer._finish(error))):
         raise failure
+
+
+async def _close(source: object) -> None:
+    close = getattr(source, "aclose", None) or getattr(source, "close", None)
+    if close and inspect.isawaitable(closing := close()):
+        await closing
 
 
 async def _read(source: AsyncIterable[object], writer: RunWriter) -> None:
