@@ -25,6 +25,7 @@ LONGEST = [
     "conformance/test_clients_streams.py",
     "conformance/test_openapi.py",
     "conformance/test_models.py",
+    "conformance/test_ai_frameworks.py",
     "conformance/test_python_package.py",
     "conformance/test_client_libraries.py",
     "conformance/test_python_relay.py",

@@ -1,6 +1,5 @@
-"""`tidings/server`, and the recipes for Express, Next.js and the AI SDK, on a node with access control."""
+"""`tidings/server`, and the recipes for Express and Next.js, on a node with access control."""
 
-import json
 import os
 import secrets
 import subprocess
@@ -52,20 +51,6 @@ STAND_INS = {
     "node_modules/openai/index.js": """
         const create = async ({ messages }) => [...["You ask: ", messages[0].content, undefined].map((content) => ({ choices: [{ delta: { content } }] })), { choices: [] }];
         export default class { chat = { completions: { create } }; }
-    """,
-    # This is how the SDK resumes an answer.
-    "node_modules/ai/package.json": '{"type": "module", "exports": "./index.js"}',
-    "node_modules/ai/index.js": """
-        export class DefaultChatTransport {
-          constructor(options) { this.options = options; }
-          async reconnectToStream({ chatId }) {
-            const { api, headers } = await this.options.prepareReconnectToStreamRequest({ id: chatId });
-            const response = await fetch(api, { headers });
-            if (response.status === 204) return null;
-            if (!response.ok) throw new Error(await response.text());
-            return response.body;
-          }
-        }
     """,
 }
 
@@ -452,38 +437,6 @@ class RecipeTests(ServerTestCase):
         """),
             [["a", "b", "c"], "complete", 100],
         )
-
-    def test_resuming(self):
-        """With the recipe for the AI SDK, only its user can read an answer from its beginning while it is written, and afterwards there is none"""
-        self.js.run(
-            SITE
-            + """
-          Object.assign(globalThis, await import("./answers.js"), await import("./transport.js"));
-          globalThis.application = async (path) => Response.json(await resumeRequest(visitor, path.split("/")[3]));
-          globalThis.resume = () => transport.reconnectToStream({ chatId: "1" });
-        """
-        )
-        self.assertIsNone(self.js.evaluate("resume()"))
-        for answer in (1, 2):
-            parts = [f'data: {{"delta":"{answer} {number} é"}}\n\n' for number in range(40)]
-            self.js.run(f"""
-              globalThis.parts = {json.dumps(parts)};
-              globalThis.kept = keepAnswer("ann", "1", new ReadableStream({{ start: (controller) => (globalThis.model = controller) }}));
-              for (const part of parts.splice(0, 20)) model.enqueue(part);
-            """)
-            self.js.until("resume().then((body) => (globalThis.first = body) !== null)", PATIENCE)
-            self.assertEqual(
-                self.js.run("""
-              const bodies = [first, await resume()];
-              const [ann, bob] = await Promise.all(["ann", "bob"].map((user) => resumeRequest(user, "1")));
-              const refusals = [(await fetch(ann.api)).status, (await fetch(ann.api, bob)).status, await failure(resumeRequest("bob", "../ann/1"))];
-              for (const part of parts) model.enqueue(part);
-              model.close();
-              await kept;
-              return [await Promise.all(bodies.map((body) => new Response(body).text())), refusals, await resume()];
-            """),
-                [["".join(parts)] * 2, [401, 403, "Error"], None],
-            )
 
 
 if __name__ == "__main__":
