@@ -6,10 +6,12 @@ import contextlib
 import itertools
 import json
 import math
+import os
 import pathlib
 import resource
 import secrets
 import socket
+import subprocess
 import sys
 import tempfile
 import threading
@@ -22,7 +24,7 @@ from harness.browser import Browser
 from harness.cluster import Cluster
 from harness.dashboard import Dashboard
 from harness.mqtt import wire
-from harness.node import until
+from harness.node import BINARY, until
 from harness.users import HASH, basic
 
 RULES = "anyone status\nuser ann admin, publish #, subscribe #, writes unlimited\nusers publish sensors/{user}/#, subscribe commands/{user}, writes 10MiB/day\nuser control-room subscribe plant/#\n"
@@ -176,6 +178,16 @@ def watch_plant(port, secret):
     threading.Thread(target=read, daemon=True).start()
 
 
+@contextlib.contextmanager
+def continuous_backup(node, folder):
+    variables = os.environ | {"TIDINGS_URL": node.url, "TIDINGS_USER": "ann", "TIDINGS_PASSWORD": "secret"}
+    with subprocess.Popen([BINARY, "backup", "--continuous", folder], env=variables) as process:
+        try:
+            yield
+        finally:
+            process.kill()
+
+
 def cause_refusals(port, secret, name):
     def connect(name, lifetime):
         return wire.Client(port, name, user=name, password=create_token(secret, name, lifetime), timeout=30)
@@ -226,6 +238,7 @@ def do_tasks(browser, cluster, devices, pictures):
     dashboard.click("Sign in")
     dashboard.sign_in("ann", "secret")
     dashboard.wait_for("billing", "#highlights")
+    dashboard.wait_for("Backup: current", "#backup")
     picture("dashboard", size=(1280, 930), chart="#publish-chart")
 
     found, kicked = len(devices) // 2, len(devices) // 30 * 10
@@ -304,6 +317,9 @@ def main():
         create_topics(cluster.edges[0], options.topics, options.clients)
         watch_plant(ports[0], secret)
         with traffic(cluster.edges[0]), contextlib.ExitStack() as stack:
+            stack.enter_context(
+                continuous_backup(cluster.edges[0], stack.enter_context(tempfile.TemporaryDirectory(prefix="backup-")))
+            )
             time.sleep(options.seconds)
             cause_refusals(ports[0], secret, "boiler-7")
             stack.callback(cluster.edges[1].resume)

@@ -140,7 +140,7 @@ class DashboardTests(BrowserTestCase):
     def test_charts(self):
         """The charts have a time axis, and the pointer shows the values of one moment in all of them"""
         with Node() as node:
-            start = (time.time() // 600 - 5) * 600
+            start = (time.time() // 600 - 4) * 600
             items = [
                 {
                     "time": datetime.fromtimestamp(start + 10 * step, UTC).isoformat(),
