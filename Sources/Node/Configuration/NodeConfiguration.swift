@@ -128,10 +128,9 @@ extension NodeConfiguration {
 
   /// All reasons why the node must not start with this configuration.
   public var exposureProblems: [UsageError] {
-    guard !isAuthenticationExplicit, access.isEmpty else {
-      return clusterProblems + certificateProblems + proxyProblems + accessProblems
-    }
-    return clusterProblems + certificateProblems + proxyProblems
+    let problems = clusterProblems + certificateProblems + proxyProblems + accessProblems
+    guard !isAuthenticationExplicit, access.isEmpty else { return problems }
+    return problems
       + publicListeners.map { option, open in
         UsageError(
           "\(option) \(open) can be reached from other machines, but access is not configured",
