@@ -123,10 +123,13 @@ struct PresenceScenarios {
     }
   }
 
-  @Test(
-    "The stored joins and leaves of each member alternate and end with the truth, through reloads and killed nodes",
-    arguments: [30, 1000])
-  func presenceEvents(count: Int) {
+  @Test("The stored joins and leaves of each member alternate and end with the truth, through reloads and killed nodes")
+  func eventsOfFewMembers() { checkPresenceEvents(count: 30) }
+
+  @Test("The stored joins and leaves are also right for 1,000 members")
+  func eventsOfManyMembers() { checkPresenceEvents(count: 1000) }
+
+  private func checkPresenceEvents(count: Int) {
     scenario(with: { $0.shards = 4 }) { cluster in
       try cluster.setPresenceEvents("r/+")
       let (lost, other) = (cluster.edges[0], cluster.edges[1])

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 
+import pytest
 from harness.browser import BrowserTestCase
 from harness.node import ROOT, Node, free_port, until
 
@@ -91,6 +92,7 @@ def is_listening(port):
 
 
 class SessionCookieTests(BrowserTestCase):
+    @pytest.mark.slow
     def test_django(self):
         """Ann's page subscribes on each transport with only her cookie, a sibling subdomain gets nothing, and a logout ends it"""
         folder, port = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), free_port()

@@ -35,7 +35,7 @@ def test_permissions(tmp_path):
     access = ("--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"))
     # The room and its events are then in different shards.
     with Node(*access, "--presence-events", "rooms/+", shards=8) as node:
-        page = WebSocket(node.port, headers=ann)
+        page = WebSocket(node.port, headers=[f"Authorization: {ann['Authorization']}"])
         page.message("welcome")
         presence(page, "lobby", "entered", member={})
         presence(page, "rooms/7", "entered", member={"data": {"seat": 3}})
