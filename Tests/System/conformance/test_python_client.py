@@ -57,6 +57,7 @@ class PublishingTests(ClientTest):
         again = self.client.publish("options", "<a/>", key="k", if_match="0")
         self.assertEqual((first.duplicate, again.duplicate, again.position), (False, True, first.position))
         self.refusal(tidings.ConflictError, self.client.publish, "options", "b", if_match="0")
+        self.assertRaisesRegex(TypeError, "'ttl' must be a number of seconds", self.client.set, "options", 1, ttl="1h")
         self.client.publish("options", "short-lived", if_match=first.position, ttl=0.05)
         until(lambda: self.stored("options") == ["<a/>"], PATIENCE, "the message to expire")
         message = next(self.subscribe("options", since=datetime.datetime.now() - datetime.timedelta(minutes=5)))

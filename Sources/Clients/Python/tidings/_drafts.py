@@ -102,8 +102,8 @@ class Draft:
             "key": self.key,
             "type": self.type or None,
             "ifMatch": self.if_match,
-            "ttl": _duration(self.ttl),
-            "lease": _duration(self.lease),
+            "ttl": _duration("ttl", self.ttl),
+            "lease": _duration("lease", self.lease),
             "retain": self.retain or None,
             "close": self.close or None,
             "stored": None if self.stored else False,
@@ -198,5 +198,7 @@ def decode_published(result: Any) -> Published:
     return Published(result["position"], result["cursor"], result["duplicate"])
 
 
-def _duration(seconds: float | None) -> str | None:
+def _duration(name: str, seconds: float | None) -> str | None:
+    if not isinstance(seconds, int | float | None):
+        raise TypeError(f"'{name}' must be a number of seconds, such as 3600, but is {seconds!r}.")
     return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
