@@ -220,7 +220,7 @@ class ManagementTests(TestWithUsers):
             self.addCleanup(socket.close)
             socket.send({"op": "presence", "ref": 1, "topic": topic, "member": {"data": {"at": name}}})
             until(lambda: name in [member["id"] for member in self.items("presence", topic)])
-        self.assertRegex(self.tidings("presence", "a/1"), r'DATA\nx +1 .* ago +{"at":"x"}\ny ')
+        self.assertRegex(self.tidings("presence", "a/1"), r'DATA\nx +1 .* ago +{"at": "x"}\ny ')
         self.assertIn("there may be more than these 1", self.tidings("presence", "a/1", "-n", "1"))
         self.assertEqual(self.items("presence", "a/#"), [{"topic": "a/1", "count": 2}, {"topic": "a/2", "count": 1}])
         self.assertEqual(self.tidings("presence", "a/3"), "no members found\n")
