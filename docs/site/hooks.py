@@ -35,9 +35,7 @@ SEARCH_BOOSTS = {
     "walkthrough.md": 0.2,
     "changelog.md": 0.1,
 }
-# A language's page repeats the subjects of the general guides, so it has a low weight. The words of its language are
-# its tags, which lift it above those guides if a question has one of them.
-LANGUAGE_BOOST = 0.4
+# ranking.js puts these pages below the general guides, unless a question has one of their words.
 LANGUAGE_PAGES = {
     "guides/browser.md": ["JavaScript", "TypeScript", "tidings.js"],
     "guides/javascript-servers.md": ["Node.js", "Express", "Next.js"],
@@ -141,7 +139,7 @@ def on_page_content(content, page, **_):
     boosts = (boost for prefix, boost in SEARCH_BOOSTS.items() if page.file.src_uri.startswith(prefix))
     page.meta["search"] = {"boost": next(boosts, 1)}
     if tags := LANGUAGE_PAGES.get(page.file.src_uri):
-        page.meta.update(search={"boost": LANGUAGE_BOOST}, tags=tags)
+        page.meta["tags"] = tags
     # In a table, GitHub needs a backslash before a bar, also in code.
     content = re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), content)
     content = re.sub(r'(<div class="language-console highlight")(>.*?</div>)', copy_commands, content, flags=re.DOTALL)
@@ -181,6 +179,8 @@ def source_page(path):
 def on_post_build(config):
     write_source_pages(config)
     write_llms_txt(config)
+    (worker,) = pathlib.Path(config["site_dir"]).glob("assets/javascripts/workers/search.*.js")
+    worker.write_text((DOCS / "site/ranking.js").read_text() + worker.read_text())
 
 
 def pages_in(entries):

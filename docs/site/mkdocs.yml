@@ -13,10 +13,10 @@ plugins:
   - search:
       # The search matches each word of a question as a prefix, and has no stemmer. So three things end a word here:
       # punctuation, or CORS would miss "(CORS)"; filler words, or "is" would find "isolate"; and the s of a plural.
-      separator: '[\s\-,:;!?=()\[\]"/]+|\.(?!\d)|\b(?:[Aa]n?|[Aa]re|[Cc]an|[Dd]o|[Dd]oes|for|[Hh]ow|[Ii]|in|[Ii]s|it|[Mm]y|of|on|[Tt]he|to|[Ww]hat|with)\b|(?<=[a-z]{3})(?<!s)(?<!http)s\b'
+      separator: '[\s\-,:;!?=()\[\]"/]+|\.(?!\d)|\b(?:[Aa]n?|and|[Aa]re|[Cc]an|[Dd]o|[Dd]oes|for|[Hh]ow|[Ii]|in|[Ii]s|it|[Mm]y|not|of|on|[Tt]he|to|[Ww]hat|with)\b|(?<=[a-z]{3})(?<!s)(?<!http)s\b'
       fields:
         title: {boost: 5} # With the default of 1,000, any heading with one word of a question would beat its answer.
-        tags: {boost: 50} # The languages in hooks.py.
+        tags: {boost: 1}
 
 theme:
   name: material
