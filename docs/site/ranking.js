@@ -6,7 +6,12 @@
   const send = self.postMessage.bind(self);
   let question = "";
 
-  const wordsOf = (text) => ` ${text.replace(/<\/?mark>/g, "").toLowerCase().split(/[^\w.]+/).join(" ")} `;
+  const wordsOf = (text) =>
+    ` ${text
+      .replace(/<\/?mark>/g, "")
+      .toLowerCase()
+      .split(/[^\w.]+/)
+      .join(" ")} `;
 
   /** The theme adds up the scores of single words, so one rare word could beat a section that has all of them. */
   function weight({ terms, title, tags }) {

@@ -12,6 +12,7 @@ import urllib.parse
 
 import pytest
 
+from harness import adapters
 from harness.browser import Browser
 from harness.clients import running
 from harness.documents import blocks
@@ -143,18 +144,57 @@ ANSWERS = {
     "hosting Fly.io": "faq.html#where-can-i-host",
     "integration test": "guides/testing.html",
     "exclude sender": "faq.html#how-do-i-exclude-the-sender",
+    "initial state": "guides/state.html#load-the-initial-state",
+    "live cursors": "guides/cursors.html",
+    "kick a user": "guides/rooms.html#remove-kick",
+    "auth callback": "guides/tokens.html#auth-callback",
+    "token expired": "faq.html#what-happens-when-a-token",
+}
+# The theme matches prefixes, so it takes "and" for Android, and "java" for JavaScript.
+FIRST_PAGES = {
+    "state": "guides/state.html",
+    "swift state": "guides/swift.html",
+    "presence": "guides/presence.html",
+    "flutter presence": "guides/dart.html",
+    "compare and set": "guides/state.html",
+    "java subscribe": "guides/java.html",
 }
 
 
-def test_first_questions(visit):
-    """The search shows the answer to a newcomer's question among its first three results"""
-    page, missed = visit("index.html", size=(1280, 800)), {}
-    for question, answer in ANSWERS.items():
+@pytest.fixture(scope="module")
+def search(visit):
+    """Returns the addresses of the first three results."""
+    page = visit("index.html", size=(1280, 800))
+
+    def ask(question):
+        page.call("Page.bringToFront")
         page.run(SEARCH % json.dumps(question))
-        found = page.until(f"{RESULTS}.join(' ')", 60)
-        if answer not in found:
-            missed[question] = found
-    assert missed == {}
+        return page.until(f"{RESULTS}.join(' ')", 60).split()
+
+    return ask
+
+
+def test_first_questions(search):
+    """The search shows the answer to a newcomer's question among its first three results"""
+    found = {question: " ".join(search(question)) for question in ANSWERS}
+    assert {question: found[question] for question, answer in ANSWERS.items() if answer not in found[question]} == {}
+
+
+def test_languages_in_the_search(search):
+    """A general guide comes before a language's page, unless the question names that language"""
+    assert {question: urllib.parse.urlsplit(search(question)[0]).path[1:] for question in FIRST_PAGES} == FIRST_PAGES
+
+
+@pytest.mark.parametrize("size", [(1280, 800), (375, 700)])
+def test_first_screen(visit, size):
+    """The first screen has a tab for each library, and code that is not cut off at the side"""
+    page = visit("index.html", size=size)
+    tabs = page.evaluate("""[...document.querySelectorAll(".tabbed-labels label")]
+      .filter((tab) => tab.getBoundingClientRect().right <= innerWidth).map((tab) => tab.textContent.toLowerCase())""")
+    assert sorted(tabs) == sorted(adapters.NAMES)
+    code = "document.querySelector('.tabbed-block code')"
+    assert page.evaluate(f"{code}.getBoundingClientRect().top") < size[1] - 200
+    assert page.evaluate(f"{code}.scrollWidth <= {code}.clientWidth")
 
 
 def test_phone(visit):
