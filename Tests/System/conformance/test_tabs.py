@@ -61,7 +61,8 @@ def build(language, code, folder):
             return [*java.java(library, classes), "Orders"], {}
         case "dart":
             dart.create_project(folder)
-            return ["dart", save("orders.dart")], dart.variables()
+            dart.dart("compile", "kernel", save("orders.dart"), cwd=folder)
+            return ["dart", "orders.dill"], dart.variables()
         case "swift":
             with adapters.build_folder("swift") as shared:
                 program = shutil.copy(swift.build_product(shared, "Shop", program=code), folder)
