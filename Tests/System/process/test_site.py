@@ -110,15 +110,20 @@ def test_common_terms(site, term):
 
 @pytest.fixture(scope="module")
 def visit(site):
-    """Opens a page of the site in a browser."""
+    """Opens a page of the site in a browser. Only with `searches` does it build the index, which takes seconds."""
 
     class Files(http.server.SimpleHTTPRequestHandler):
         def log_message(self, *_):
             pass
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Files, directory=site))
+
+    def open_page(page, size=None, before="", searches=False):
+        no_worker = "" if searches else "window.Worker = class extends EventTarget { postMessage() {} };"
+        return browser.open(f"{server.url}/{page}", size=size, before=no_worker + before)
+
     with running(server), Browser() as browser:
-        yield lambda page, **options: browser.open(f"{server.url}/{page}", **options)
+        yield open_page
 
 
 SEARCH = """
@@ -148,6 +153,7 @@ ANSWERS = {
     "live cursors": "guides/cursors.html",
     "kick a user": "guides/rooms.html#remove-kick",
     "auth callback": "guides/tokens.html#auth-callback",
+    "human approval": "guides/approvals.html",
     "token expired": "faq.html#what-happens-when-a-token",
 }
 # The theme matches prefixes, so it takes "and" for Android, and "java" for JavaScript.
@@ -164,7 +170,7 @@ FIRST_PAGES = {
 @pytest.fixture(scope="module")
 def search(visit):
     """Returns the addresses of the first three results."""
-    page = visit("index.html", size=(1280, 800))
+    page = visit("index.html", size=(1280, 800), searches=True)
 
     def ask(question):
         page.call("Page.bringToFront")
