@@ -12,7 +12,10 @@ import urllib.error
 import urllib.parse
 import urllib.request
 
+import yaml
+
 from harness.cluster import Cluster
+from harness.documents import anchors
 from harness.node import ROOT, free_port, until
 from harness.subscribers import LongPollSubscriber, SSESubscriber, WebSocketSubscriber
 from harness.wire import Wire, request
@@ -301,11 +304,24 @@ class Files(unittest.TestCase):
             self.assertEqual(code, 0, output)
             self.assertIn("SUCCESS", output)
 
+    def test_remedies(self):
+        """Every alert names a heading of the documentation"""
+        for rule in yaml.safe_load(RULES.read_text())["groups"][0]["rules"]:
+            page, heading = rule["annotations"]["runbook_url"].split("#")
+            self.assertIn(heading, anchors(ROOT / page), rule["alert"])
+
+    def test_dashboard(self):
+        """The dashboard shows every metric of the nodes on which an alert fires"""
+        rules = yaml.safe_load(RULES.read_text())["groups"][0]["rules"]
+        alerted = {name for rule in rules for name in re.findall(r"tidings_\w+", rule["expr"])}
+        shown = set(re.findall(r"tidings_\w+", DASHBOARD.read_text()))
+        # The backup command has this metric, in a job of its own.
+        self.assertEqual(alerted - shown, {"tidings_backup_lag_seconds"})
+
     def test_alerts(self):
         """Every alert fires when it should, and not otherwise"""
         names = re.findall(r"- alert: (\w+)", RULES.read_text())
         self.assertEqual(set(names), set(ALERTS))
-        text = (ROOT / "docs" / "operate" / "operations.md").read_text()
         with tempfile.TemporaryDirectory() as folder:
             cases = [
                 (name, minutes, fires, series)
@@ -314,7 +330,6 @@ class Files(unittest.TestCase):
             ]
             for name, minutes, fires, series in cases + MORE:
                 with self.subTest(name, minutes=minutes, fires=fires):
-                    self.assertIn(f"`{name}`", text)
                     # Only compare which alert fires, not its labels and text.
                     count = f'count(ALERTS{{alertname="{name}",alertstate="firing"}})'
                     tests = {
@@ -451,7 +466,10 @@ class Scraping(unittest.TestCase):
         )
         expressions = list(self.expressions())
         self.assertGreater(len(expressions), 40)
-        left = dict.fromkeys(expressions)
+        # This cluster has neither TLS nor a database.
+        left = {each: None for each in expressions if each[0] not in ("Certificate expires in", "PostgreSQL")}
+        for _, expression in expressions:
+            self.prometheus.query(expression)
 
         def shown():
             for each in list(left):

@@ -294,6 +294,12 @@ class Document:
             socket.close()
 
 
+def anchors(file):
+    """Returns the anchors that GitHub creates for a file's headings."""
+    headings = re.findall(r"^#+ (.+)$", re.sub(r"```.*?```", "", file.read_text(), flags=re.DOTALL), re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
 def routes_in_source():
     """The paths that the plug-ins add to the HTTP server, each up to its first name."""
     lines = [

@@ -12,7 +12,7 @@ import unittest
 
 import pytest
 
-from harness.documents import EXAMPLES, Document, blocks, routes_in_source
+from harness.documents import EXAMPLES, Document, anchors, blocks, routes_in_source
 from harness.names import error_codes, metrics_page, websocket_operations
 from harness.node import BINARY, LAB, ROOT, Node
 
@@ -268,12 +268,6 @@ def all_documents():
 
 def is_hidden(name):
     return name.startswith(".") and name != ".github"
-
-
-def anchors(file):
-    """Returns the anchors that GitHub creates for a file's headings."""
-    headings = re.findall(r"^#+ (.+)$", re.sub(r"```.*?```", "", file.read_text(), flags=re.DOTALL), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
 if __name__ == "__main__":
