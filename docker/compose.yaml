@@ -4,7 +4,7 @@
 #     docker compose up -d
 #
 # settings.json5 has the settings of the cluster. After you change them, or the nodes in this file, run ./upgrade instead of `up`, which
-# would restart all nodes at once.
+# would restart all nodes at once. After a disaster, run ./recover.
 #
 # Everyone who can reach the load balancer has access. compose.secure.yaml adds TLS and access rules.
 
@@ -70,7 +70,6 @@ services:
     build: { context: .., dockerfile: docker/Dockerfile }
     user: root
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
-    network_mode: none
     environment:
       TIDINGS_AUTH: none
       CLUSTER_NAME: ${CLUSTER_NAME:-}
@@ -159,6 +158,28 @@ services:
     working_dir: /secrets
     healthcheck: { disable: true }
     volumes: ["secrets:/secrets"]
+
+  # Reads and changes the volumes for ./recover.
+  recovery:
+    <<: *tidings
+    profiles: [tools]
+    init: true
+    user: root
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
+    environment:
+      CLUSTER_NAME: ${CLUSTER_NAME:-}
+    entrypoint: [env]
+    working_dir: /volumes
+    healthcheck: { disable: true }
+    volumes:
+      - ./:/compose:ro
+      - secrets:/volumes/secrets
+      - broker-1:/var/lib/tidings
+      - broker-1:/volumes/broker-1
+      - broker-2:/volumes/broker-2
+      - broker-3:/volumes/broker-3
+      - broker-4:/volumes/broker-4
+      - broker-5:/volumes/broker-5
 
 networks:
   default:

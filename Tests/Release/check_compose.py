@@ -19,13 +19,14 @@ import os
 import pathlib
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 
-from release_checks import Page, log, run, succeeds
+from release_checks import Page, log, object_store, run, succeeds
 
 from harness import compose, documents
 from harness.continuous_backup import Moments, newest_moment, now
@@ -38,6 +39,7 @@ PROJECT = f"tidings-check-{os.getpid()}"
 PROJECT_VARIABLES = {"COMPOSE_PROJECT_NAME": PROJECT, "CLUSTER_NETWORK": f"10.75.{os.getpid() % 256}"}
 COMPOSE = "docker compose" if succeeds("docker", "compose", "version") else "docker-compose"
 GUIDE = ROOT / "docs/install/docker.md"
+RECOVERY = "Recover from a disaster"
 UPGRADE = "/v1/cluster/upgrade"
 NEW_FILES = "../tidings-NEW-compose.tar.gz"
 IDLE = 'FROM debian:bookworm-slim\nSTOPSIGNAL SIGKILL\nENTRYPOINT ["sh", "-c", "sleep infinity"]\n'
@@ -309,7 +311,7 @@ def check_page(release, other):
         # The page begins in a clone, as the check of the README does. This check begins with the release.
         page.blocks.sort(key=lambda block: "docker load" not in block.lines[0])
         # These need a disaster, which check_drill provides.
-        page.blocks = [block for block in page.blocks if not heading_of(block).startswith("Restore ")]
+        page.blocks = [block for block in page.blocks if heading_of(block) != RECOVERY]
         # Each check follows the block that contains its text.
         checks = {
             "backup/env": lambda: check_backup(page),
@@ -494,19 +496,10 @@ def check_empty_volumes(folder):
 # -- Disasters
 
 
-@contextlib.contextmanager
-def object_store(folder):
-    """Yields the variables for a MinIO that containers can reach. It has the bucket `backups`."""
+def host_address():
+    """An address of this machine that containers can reach."""
     subnet = run("docker", "network", "inspect", "bridge", "--format", "{{(index .IPAM.Config 0).Subnet}}")
-    host = ipaddress.ip_network(subnet.strip())[1]
-    address, keys = f"{host}:{free_port()}", {"MINIO_ROOT_USER": "tidings", "MINIO_ROOT_PASSWORD": "the-right-key"}
-    (folder / "store/backups").mkdir(parents=True)
-    words = ["minio", "server", "--quiet", "--address", address, folder / "store"]
-    with subprocess.Popen(words, env=os.environ | keys | {"MINIO_BROWSER": "off"}, stdout=subprocess.DEVNULL) as store:
-        try:
-            yield f"AWS_ENDPOINT_URL=http://{address}\nAWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=the-right-key\n"
-        finally:
-            store.terminate()
+    return ipaddress.ip_network(subnet)[1]
 
 
 class Drill:
@@ -521,6 +514,7 @@ class Drill:
         self.do("sed -i 's/^# BACKUP_/BACKUP_/; s|BUCKET/PATH|backups/live|' backup/env")
         self.do(compose.additions()["secure"])
         self.follow("Backup and restore")
+        self.do("docker compose run --rm -T cli status --wait 5m")
         self.follow("Save the secrets")
         self.do("docker compose run --rm -T setup cat authority/ca.pem >ca.pem")
         self.token = self.ask("cli token --secret-file token-secret --user bob --expires 1d").strip()
@@ -564,9 +558,19 @@ class Drill:
             self.ask(f"--no-deps --entrypoint sh {broker} -c 'rm -r ./*'")
         self.do("docker compose start broker-1 broker-2 broker-3")
 
-    def await_advice(self, broker, text):
-        command = f"docker compose exec -T {broker} tidings status --ready || true"
-        until(lambda: text in self.do(command), 120, f"{broker} to say '{text}'")
+    def recover(self, options="--yes", answer="", fails=False):
+        """Returns what the command prints."""
+        output = self.do(f"{'! ' if fails else ''}./recover {options} <<<'{answer}'")
+        print(output, flush=True)
+        return output
+
+    def interrupt_recovery(self, after):
+        """Presses Ctrl-C as soon as the command has printed this text."""
+        options = {"cwd": self.folder, "env": os.environ | self.page.variables, "start_new_session": True}
+        with subprocess.Popen(["./recover", "--yes"], stdout=subprocess.PIPE, text=True, **options) as process:
+            assert any(after in line for line in process.stdout), f"the command has not printed '{after}'"
+            os.killpg(process.pid, signal.SIGINT)
+        assert process.returncode != 0
 
     def check(self, cursor, disaster):
         """The client resumes after its first message, and the backup has what it publishes then."""
@@ -580,38 +584,77 @@ class Drill:
             has_gap, cursor = has_gap or "gap" in page, page["cursor"]
         assert has_gap
         self.await_backup()
-        log(f"after the loss of {disaster}, the old token works, the subscriber resumes, and the backup continues")
+        log(f"after {disaster}, the old token works, the subscriber resumes, and the backup continues")
+
+
+def rehearse(drill):
+    """On a spare machine with production's files, only a copy can be restored."""
+    spare = shutil.copytree(drill.folder, drill.folder.with_name("spare"), ignore=shutil.ignore_patterns(".[so]*"))
+    variables = published(Port(), Port()) | {
+        "COMPOSE_PROJECT_NAME": f"{PROJECT}-spare",
+        "CLUSTER_NETWORK": PROJECT_VARIABLES["CLUSTER_NETWORK"].replace("10.75", "10.77"),
+    }
+    do = Page(GUIDE, spare, {"docker compose": COMPOSE}, variables).output_of
+    try:
+        assert "--copy" in do("! ./recover --yes").partition("nothing was restored")[2]
+        assert "The copy 'rehearsal' serves" in do("./recover --yes --copy rehearsal")
+        assert do("docker compose run --rm -T cli sub users/bob/inbox --since earliest -n 1 2>/dev/null") == "read\n"
+    finally:
+        do("docker compose kill; docker compose down -v")
+    drill.publish("after-the-rehearsal")
+    drill.await_backup()
+    assert drill.cluster()["id"] in drill.ask("recovery tidings restore --show s3://backups/live")
+    log("a spare machine cannot replace production, and its copy leaves the backup to production")
+
+
+def lose_all_disks(drill):
+    drill.lose("broker-1", "broker-2", "broker-3")
+    (drill.folder / "s3.env").write_text(drill.keys.replace("right", "wrong"))
+    assert "cannot be read" in drill.recover(fails=True)
+    (drill.folder / "s3.env").write_text(drill.keys)
+    assert "nothing was changed" in drill.recover("", answer="n", fails=True)
+    drill.interrupt_recovery(after="Restoring")
+    assert "restore from the backup" in drill.recover("", answer="y")
+
+
+def lose_two_disks(drill):
+    """The survivor has a message that the backup lacks."""
+    drill.do("docker compose kill backup")
+    drill.publish("only-on-the-brokers")
+    drill.do("docker compose run --rm -T cli status --wait 5m")
+    drill.lose("broker-1", "broker-3")
+    assert "restore from broker-2" in drill.recover()
+
+
+def lose_the_machine(drill):
+    drill.do("docker compose kill; docker compose down -v")
+    assert "./recover" in drill.do("! docker compose up -d && docker compose logs setup")
+    drill.follow(RECOVERY)
+
+
+def start_without_the_saved_files(drill):
+    """The .env of a fresh download names no backup, so `up` creates an empty cluster with new secrets."""
+    drill.do("docker compose kill; docker compose down -v")
+    drill.do(f"docker compose {compose.FORGETFUL} up -d")
+    output = drill.recover()
+    assert "another cluster than the backup" in output and "taken from secrets.tar" in output
 
 
 def check_drill(release, _):
-    """Three disasters in a row, each repaired with the commands of the page."""
-    with release_copy(release) as folder, object_store(folder) as keys:
+    """A rehearsal, and four disasters in a row. The one command of the page repairs each."""
+    with release_copy(release) as folder, object_store(folder, host_address()) as store:
         unpack(folder)
-        drill = Drill(folder / "tidings-compose", keys)
+        drill = Drill(folder / "tidings-compose", "".join(f"{name}={value}\n" for name, value in store.items()))
         cursor = drill.publish("read")
         drill.publish("unread")
         drill.await_backup()
-
-        drill.lose("broker-1", "broker-2", "broker-3")
-        drill.await_advice("broker-1", "tidings restore")
-        (drill.folder / "s3.env").write_text(keys.replace("right", "wrong"))
-        # The operator overlooks the error, and goes on. The load balancer would wait for a healthy edge.
-        stop, restore, up, _ = (command for command, _ in drill.blocks("Restore the backup")[0].steps())
-        assert "nothing was restored" in drill.do(f"{stop}; {restore}; {up} edge")
-        for number in 1, 2, 3:
-            drill.await_advice(f"broker-{number}", "tidings restore")
-        (drill.folder / "s3.env").write_text(keys)
-        drill.follow("Restore the backup")
-        drill.check(cursor, "all-disks")
-
-        drill.do("docker compose kill && docker compose down -v")
-        drill.follow("Restore the secrets")
-        drill.follow("Restore the backup")
-        drill.check(cursor, "the-machine")
-
-        drill.lose("broker-1", "broker-3")
-        drill.follow("Restore from a surviving broker")
-        drill.check(cursor, "two-disks")
+        rehearse(drill)
+        for disaster in lose_all_disks, lose_two_disks, lose_the_machine, start_without_the_saved_files:
+            disaster(drill)
+            drill.check(cursor, disaster.__name__)
+        before = drill.cluster()["id"]
+        assert "nothing is lost" in drill.recover("") and drill.cluster()["id"] == before
+        log("on a healthy cluster, the command restores nothing")
 
 
 # -- Under load

@@ -1,5 +1,6 @@
 """Shared by the checks of a release: progress, commands, and the pages whose blocks are marked `long`."""
 
+import contextlib
 import os
 import pathlib
 import platform
@@ -11,6 +12,7 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness import documents
+from harness.node import free_port
 
 BEGAN = time.monotonic()
 documents.TIMEOUT = 1800
@@ -34,6 +36,23 @@ def run(*command, input="", **options):
 
 def succeeds(*command):
     return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True).returncode == 0
+
+
+@contextlib.contextmanager
+def object_store(folder, host):
+    """Yields the variables for a MinIO at an address that containers can reach. It has the bucket `backups`."""
+    address, keys = f"{host}:{free_port()}", {"MINIO_ROOT_USER": "the-key-id", "MINIO_ROOT_PASSWORD": "the-right-key"}
+    (folder / "store/backups").mkdir(parents=True)
+    words = ["minio", "server", "--quiet", "--address", address, folder / "store"]
+    with subprocess.Popen(words, env=os.environ | keys | {"MINIO_BROWSER": "off"}, stdout=subprocess.DEVNULL) as store:
+        try:
+            yield {
+                "AWS_ENDPOINT_URL": f"http://{address}",
+                "AWS_ACCESS_KEY_ID": "the-key-id",
+                "AWS_SECRET_ACCESS_KEY": "the-right-key",
+            }
+        finally:
+            store.terminate()
 
 
 class Page(documents.Document):

@@ -3,7 +3,6 @@
 Compose only reads its files here. Tests/Release/check_compose.py runs the same commands with Docker.
 """
 
-import base64
 import itertools
 import json
 import os
@@ -55,7 +54,7 @@ class Project:
         words, variables = self.command(service, program)
         return subprocess.run(words, env=variables, capture_output=True, text=True, timeout=60)
 
-    def set_up(self, **variables):
+    def set_up(self, refusal=None, **variables):
         """Runs the script `setup`, which cannot change owners here."""
         script = (self.folder / "setup").read_text()
         for old, new in (
@@ -65,7 +64,8 @@ class Project:
         ):
             script = script.replace(old, str(new))
         variables["PATH"] = f"{BINARY.parent}:{os.environ['PATH']}"
-        subprocess.run(["sh", "-c", "chown() { :; }\n" + script], env=variables, check=True, capture_output=True)
+        done = subprocess.run(["sh", "-c", "chown() { :; }\n" + script], env=variables, capture_output=True, text=True)
+        assert (done.returncode == 0) == (refusal is None) and (refusal or "") in done.stderr, done.stderr
 
 
 @pytest.fixture
@@ -161,18 +161,16 @@ def test_only_the_first_setup_creates_and_names_a_cluster(project):
     assert set_up_with_empty_volume() == (False, "")
 
 
-@pytest.mark.parametrize("options", [["--replace"], []], ids=["no backup", "no choice"])
-@pytest.mark.parametrize("is_prepared", [False, True], ids=["new machine", "after setup"])
-def test_a_failed_restore_leads_to_no_empty_cluster(project, tmp_path, options, is_prepared):
-    project.shell(f"{compose.additions()['backup']} && echo BACKUP_PLACE={tmp_path}/mistyped >>.env")
-    restore = project.services()["restore"]
-    assert "depends_on" not in restore
+def test_no_empty_cluster_is_created_beside_a_backup(project, tmp_path):
+    place = tmp_path / "backups"
+    with Node() as node:
+        subprocess.run([BINARY, "backup", "--url", node.url, place], check=True, capture_output=True)
     project.volume.mkdir()
-    if is_prepared:
-        project.set_up(PROJECT="shop")
-    assert project.start(restore | {"command": options}, f'exec "{BINARY}" "$@"').returncode != 0
-    project.set_up(PROJECT="shop")
-    assert not (project.volume / "init").exists()
+    project.set_up("./recover", PROJECT="shop", BACKUP_PLACE=str(place))
+    project.set_up("cannot be read", PROJECT="shop", BACKUP_PLACE=str(place / "manifest"))
+    assert not [*project.volume.iterdir(), *project.secrets.iterdir()]
+    project.set_up(PROJECT="shop", BACKUP_PLACE=str(tmp_path / "unused"))
+    assert (project.volume / "init").exists()
 
 
 def test_an_opened_cluster_can_change_its_image(project):
@@ -184,8 +182,8 @@ def test_an_opened_cluster_can_change_its_image(project):
         assert (done.returncode, done.stdout.split()) == (0, calls)
 
 
-def test_backup_and_restore(project, tmp_path):
-    """The service `backup` signs in to a secured node, Prometheus expects it, and the service `restore` fills a new volume"""
+def test_backup(project, tmp_path):
+    """The service `backup` signs in to a secured node, and Prometheus expects it"""
 
     def targets():
         return json.loads((project.secrets / "backup-targets.json").read_text())
@@ -200,15 +198,6 @@ def test_backup_and_restore(project, tmp_path):
     assert targets() == [{"targets": ["backup:" + services["backup"]["command"][-1].partition(":")[2]]}]
 
     access = ("--access", str(project.folder / "secure/rules"), "--password-file", str(project.secrets / "passwords"))
-    admin = {
-        "Authorization": "Basic "
-        + base64.b64encode(b"admin:" + (project.secrets / "admin-password").read_bytes()).decode()
-    }
     with Node(*access) as node:
-        node.publish("orders", "saved", admin)
         words, variables = project.command(services["backup"], real)
         assert_backs_up([*words[:-1], f"127.0.0.1:{free_port()}"], variables | {"TIDINGS_URL": node.url}, place)
-    done = project.start(services["restore"] | {"command": ["--replace"]}, real)
-    assert done.returncode == 0, done.stderr
-    with Node(*access, data=str(project.volume)) as node:
-        assert [event["data"] for event in node.json("/v1/history?topic=orders", admin)["events"]] == ["saved"]

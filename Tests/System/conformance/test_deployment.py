@@ -67,7 +67,7 @@ class DeploymentTests(unittest.TestCase):
         """A node accepts all variables in the Compose files, and is not killed before it has drained"""
         services = load_compose("compose.yaml")["services"]
         for name, service in services.items():
-            if name in ("balancer", "setup", "cli"):
+            if name in ("balancer", "setup", "cli", "recovery"):
                 continue
             options = self.accepted_options(image_environment() | service["environment"])
             self.assertEqual(options["role"], name.split("-")[0])
@@ -123,7 +123,7 @@ class DeploymentTests(unittest.TestCase):
     def test_commands_can_be_interrupted(self):
         """The commands that users run with Compose are not process 1, which the kernel shields from Ctrl-C"""
         services = load_compose("compose.yaml")["services"] | load_compose("compose.backup.yaml")["services"]
-        for name in ("cli", "backup", "restore"):
+        for name in ("cli", "backup", "recovery"):
             self.assertTrue(services[name].get("init"), name)
 
     def test_trusted_proxies(self):

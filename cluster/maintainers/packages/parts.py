@@ -14,6 +14,8 @@ DEBIAN = ROOT / "cluster/maintainers/packages/debian"
 COMPOSE_FILES = [
     ".env",
     "compose*.yaml",
+    "recover",
+    "recover-volumes",
     "settings.json5",
     "setup",
     "upgrade",
