@@ -35,6 +35,7 @@ DEVICES = Load(members=5, connections=1, burst=60, megabytes=20)
 LOADS = {
     "docker/secure/rules": CHAT,
     "docs/install/kubernetes.md": CHAT,
+    "docs/install/production.md": CHAT,
     "docs/operate/rate-limits.md": Load(members=40),
     "docs/tutorials/fastapi.md": CHAT,
     "docs/tutorials/progress.md": Load(burst=1, megabytes=0),

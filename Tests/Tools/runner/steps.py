@@ -57,6 +57,15 @@ GATE = {
         "docs/install/packages.md",
         "Tests/Release/check_install.py",
     ),
+    "production": shipped(
+        "sets up three machines as the page for production says, and replaces one",
+        'Tests/Release/check_production.py "$out/dist"',
+        Needs("debootstrap", tools="minio-server", root=True, docker=True),
+        "$out/dist/*.deb",
+        "docs/install/production.md",
+        "Tests/Release/check_install.py",
+        "Tests/Release/check_production.py",
+    ),
     "protocols": shipped(
         "tests each protocol on the program of the tarball",
         f"{PYTEST} -m 'not slow and not alone' --numprocesses 4 --dist loadscope {' '.join(PROTOCOLS)}",

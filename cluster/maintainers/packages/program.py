@@ -150,5 +150,7 @@ class Program:
             # Debian's notices only point to these texts. The LGPL requires a copy, and other systems have none.
             shutil.copytree("/usr/share/common-licenses", prefix / "share/doc/tidings/licenses/common-licenses")
         write(prefix / "share/doc/tidings/copyright", ROOT / "LICENSE")
+        for name in ("alerts.yaml", "dashboard.json"):
+            write(prefix / "share/tidings" / name, ROOT / "docker/observability" / name)
         for path, text in self.completions.items():
             write(prefix / path, text)
