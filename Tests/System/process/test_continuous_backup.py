@@ -227,8 +227,8 @@ def test_erased_data_and_leftovers_go_after_the_period(tmp_path):
         (place / "notes.txt").write_text("not ours")
         succeed("topics", "delete", "private/#", "--yes", "--url", node.url)
         until(lambda: not has(b"a secret of ann") and not has(b"left by a kill"), 60, "the old files to go")
-        succeed("backup", "--verify", place)
     assert (place / "notes.txt").exists()
+    assert json.loads(run("backup", "--verify", "--json", place).stdout)["problems"] == []
     with restored(place) as node:
         assert [event["data"] for event in read(node, "#")] == ["a message that stays"]
 
