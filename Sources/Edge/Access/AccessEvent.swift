@@ -9,7 +9,7 @@ public struct AccessEvent: Sendable, Hashable {
   /// The dead-letter queue: the topic of the messages that could not be delivered.
   public static let failuresTopic = EventTopics.failures
   /// The filters of the system topics that administrators may read, and that a backup has.
-  public static let administrativeTopics = [topic, clientsTopic, failuresTopic, EventTopics.presence.description]
+  public static let administrativeTopics = [topic, clientsTopic, failuresTopic, "$tidings/presence/#"]
 
   /// The event type of the message.
   public enum Kind: String, Sendable {

@@ -22,11 +22,16 @@ struct GapMarks {
   /// Where the cluster was restored, or 0. The list never shrinks, so no mark has been forgotten while it has room.
   var restore: Offset { entries.count < Self.maximumCount ? forgottenUpTo : .zero }
 
-  /// All marks for presence events share one entry. With an entry for each room, clients could fill the list by joining
-  /// rooms, and the subscribers of all other topics would get a gap.
+  /// All topics below a system topic share one entry, such as `$tidings/presence/#`. With an entry for each room, clients
+  /// could fill the list by joining rooms, and the subscribers of all other topics would get a gap.
   mutating func add(_ filter: Filter, at offset: Offset) {
-    let isForPresence = EventTopics.presence.covers(filter)
-    add(Entry(offset: offset, disguisedFilter: isForPresence ? EventTopics.presence : DeletedTopics.disguise(filter)))
+    guard filter.bytes.withUnsafeBytes(Topic.isSystem) else {
+      return add(Entry(offset: offset, disguisedFilter: DeletedTopics.disguise(filter)))
+    }
+    let levels = filter.description.split(separator: "/", omittingEmptySubsequences: false).prefix(2)
+    let below = levels.prefix { $0 != "#" }.joined(separator: "/") + "/#"
+    // Only a filter of the greatest length has no room for the wildcard.
+    add(Entry(offset: offset, disguisedFilter: (try? Filter(below)) ?? filter))
   }
 
   mutating func add(_ entry: Entry) {
@@ -39,7 +44,7 @@ struct GapMarks {
   func newest(for filters: [Filter], after start: Offset) -> [Offset] {
     var found = [Offset](repeating: forgottenUpTo > start ? forgottenUpTo : .zero, count: filters.count)
     guard newest > start else { return found }
-    // A filter for system topics keeps its `$`, so that it can overlap only the entry for presence events.
+    // A filter for system topics keeps its `$`, so that it can overlap only the entries for system topics.
     let disguised = filters.map { $0.bytes.withUnsafeBytes(Topic.isSystem) ? $0 : DeletedTopics.disguise($0) }
     var trie = FilterTrie()
     for index in filters.indices { trie.insert(disguised[index], UInt32(index)) }
