@@ -112,7 +112,8 @@ def test_advised_commands_are_complete(tmp_path):
     """Without a node or data they can fail, but not for lack of an operand or an option"""
     variables = {"TIDINGS_URL": "http://127.0.0.1:1", "HOME": str(tmp_path)}
     # These wait for a node or a signal.
-    for command in sorted(set(printed_commands()) - {"serve", "backup PLACE", "status --wait 10m"}):
+    waiting = {"serve", "backup PLACE", "status --wait 10m", "sub FILTER --since earliest"}
+    for command in sorted(set(printed_commands()) - waiting):
         (tmp_path / "FILE").write_text("{}" if "settings" in command else "")
         words = command.replace("NAME VALUE", "retention 1d").split()
         done = subprocess.run(
