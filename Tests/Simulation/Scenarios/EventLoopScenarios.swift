@@ -152,7 +152,8 @@ struct EventLoopScenarios {
       let loop = try cluster.eventLoop(0, of: cluster.brokers[0])
       loop.isStuck = true
       for publisher in publishers { publisher.publish(cluster) }
-      try cluster.wait(.seconds(2))
+      // The stalled loop has the link of one edge. What that edge sends before it moves on waits in the socket.
+      try cluster.wait(.seconds(7))
       let first = cluster.nextMessage
       for publisher in publishers { publisher.publish(cluster) }
       let late = first..<cluster.nextMessage

@@ -92,6 +92,7 @@ struct FeatureSplitScenarios {
   func earlierMessagesAcrossSplit(command: String) {
     scenario(with: { $0.shards = 2 }) { cluster in
       let client = ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster)
+      client.narrowWindow()
       try client.call(Bytes("PSUBSCRIBE h/*\r\n"), until: ":1\r\n")
       client.stalledUntil = cluster.now + .seconds(3)
       try cluster.publish((0..<800).map { "old \($0) " + String(repeating: "x", count: 200) })

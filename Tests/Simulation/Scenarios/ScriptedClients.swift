@@ -25,6 +25,8 @@ class ScriptedConnection: SimulatedClient {
   func send(_ bytes: Bytes) { if let socket { cluster.send(bytes, through: socket) } }
   /// Otherwise its window can be so narrow that it receives only 80 kB a second.
   func widenWindow() { socket?.capacity = .max }
+  /// Otherwise its window can be so wide that it receives 64 kB at once.
+  func narrowWindow() { socket?.capacity = 4000 }
   func close() { socket.take()?.close() }
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) { text += bytes.text }
   func connectionEnded(_ cluster: SimulatedCluster) { close() }
