@@ -246,9 +246,10 @@ class JavaScriptTests(ResumableTestCase):
     @pytest.mark.slow
     def test_large(self):
         """JavaScript: a response of 50 MB arrives whole, also as one chunk"""
-        self.assertEqual(
-            self.js.evaluate("ask(() => ['é'.repeat(25_000_000)]).then(digest)"), digest(["é".encode() * 25_000_000])
-        )
+        # Its 1,500 pieces are stored one after another, which takes longer than one call of the shell may on a slow disk.
+        self.js.run("ask(() => ['é'.repeat(25_000_000)]).then(digest).catch(String).then((r) => (globalThis.end = r))")
+        until(lambda: self.js.evaluate("Boolean(globalThis.end)"), 300, "the end of the response")
+        self.assertEqual(self.js.evaluate("end"), digest(["é".encode() * 25_000_000]))
 
 
 class PythonTests(ResumableTestCase):

@@ -24,7 +24,7 @@ FRAMES = {
     "dart": "import 'package:tidings/tidings.dart'; Future<void> main() async {\n%s\n}",
 }
 LANGUAGES = [
-    pytest.param(name, marks=[] if name in ("javascript", "python") else pytest.mark.slow)
+    name if name in ("javascript", "python") else pytest.param(name, marks=pytest.mark.slow)
     for name in adapters.selected()
 ]
 

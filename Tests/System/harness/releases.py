@@ -222,7 +222,8 @@ def fill(node, brokers, around_last_round=contextlib.nullcontext):
     take_snapshots(node, brokers)
     with around_last_round(node):
         rules = release_uses.RULES + ",+/messages/#=forever:100MiB"
-        settings = change_settings(node, {"topic-retention": rules, "max-message": "2MiB", "replace-after": "1h"})
+        changes = {"topic-retention": rules, "max-message": "2MiB", "replace-after": "1h"}
+        settings = change_settings(node, changes | {"presence-events": "+/lobby", "edge-timeout": "6s"})
         # Commands that share an entry would be hidden from `release_formats`.
         uses["log"] = release_uses.store(node, "log", at_once=1)
     return {"uses": uses, "settings": settings, "shards": node.json(SHARDS)["count"]}
