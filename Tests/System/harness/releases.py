@@ -190,7 +190,9 @@ def continuous_backup(node):
     """What is stored before the block is in the base, and what is stored within it is only in the log files."""
     sample = node.sample
     program = (*sample.clock.prefix, sample.program.absolute())
-    command = [*program, "backup", "--continuous", "continuous", "--url", node.url, "--token", node.token]
+    # The cluster records the absolute path of its backup, and this one does not name the temporary folder.
+    place = "/proc/self/cwd/continuous"
+    command = [*program, "backup", "--continuous", place, "--url", node.url, "--token", node.token]
 
     def has_base():
         assert backup.poll() is None, "the continuous backup has ended"
