@@ -254,17 +254,20 @@ class Compression(Echo):
                             self.assertTrue(socket.message() == (TEXT, each))
                     self.assertLess(time.monotonic() - began, 5)
 
+    def is_next_event_compressed(self, socket):
+        while (received := socket.raw_frame())[2] != COMPRESSED and b'"op":"event"' not in received[3]:
+            pass
+        return received[2] == COMPRESSED
+
     def test_large_events(self):
         """An event above 256 KiB is sent uncompressed, also if only its escapes make it so large"""
         with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
             socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["large"]}'))
             while b'"subscribed"' not in socket.message()[1]:
                 pass
-            for data, bits in (("x" * 250_000, COMPRESSED), ("\x01" * 50_000, 0)):
+            for data, is_compressed in (("x" * 250_000, True), ("\x01" * 50_000, False)):
                 socket.send(frame(TEXT, json.dumps({"op": "publish", "topic": "large", "data": data}).encode()))
-                while len((received := socket.raw_frame())[3]) < 500:
-                    pass
-                self.assertEqual(received[2], bits)
+                self.assertEqual(self.is_next_event_compressed(socket), is_compressed)
 
     def test_small_events(self):
         """An event that fits into one packet is compressed while its client catches up, but not when it is live"""
@@ -272,18 +275,13 @@ class Compression(Echo):
         def publish(socket, size):
             socket.send(frame(TEXT, json.dumps({"op": "publish", "topic": "small", "data": "x" * size}).encode()))
 
-        def is_next_event_compressed(socket):
-            while (received := socket.raw_frame())[2] != COMPRESSED and b'"op":"event"' not in received[3]:
-                pass
-            return received[2] == COMPRESSED
-
         with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
             socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["small"]}'))
             while b'"subscribed"' not in socket.message()[1]:
                 pass
             for size, is_compressed in (1400, True), (1000, False), (300, False):
                 publish(socket, size)
-                self.assertEqual(is_next_event_compressed(socket), is_compressed, size)
+                self.assertEqual(self.is_next_event_compressed(socket), is_compressed, size)
         with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
             socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["small"],"since":"earliest"}'))
             self.assertEqual([is_next_event_compressed(socket) for _ in range(3)], [True] * 3)

@@ -28,9 +28,10 @@ sys.exit(searching.Search([{items}], folder, folder / "state", waits_for_process
     with subprocess.Popen(command, cwd=ROOT / "Tests/Tools/runner", stdout=subprocess.PIPE, text=True) as process:
         output = ""
         for line in process.stdout:
-            output += line
-            if interrupt_after in line:
+            # Only once: the summary repeats the text, and a signal that meets the exiting interpreter would change the code.
+            if interrupt_after in line and interrupt_after not in output:
                 process.send_signal(signal.SIGINT)
+            output += line
     return process.returncode, output
 
 
