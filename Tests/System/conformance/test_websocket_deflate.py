@@ -284,7 +284,7 @@ class Compression(Echo):
                 self.assertEqual(self.is_next_event_compressed(socket), is_compressed, size)
         with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
             socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["small"],"since":"earliest"}'))
-            self.assertEqual([is_next_event_compressed(socket) for _ in range(3)], [True] * 3)
+            self.assertEqual([self.is_next_event_compressed(socket) for _ in range(3)], [True] * 3)
 
     def test_big(self):
         """Compressed messages of several megabytes are returned unchanged"""
