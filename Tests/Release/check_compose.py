@@ -555,7 +555,7 @@ class Drill:
         """Afterwards, these brokers run with empty volumes."""
         self.do("docker compose kill broker-1 broker-2 broker-3")
         for broker in brokers:
-            self.ask(f"--no-deps --entrypoint sh {broker} -c 'rm -r ./*'")
+            self.ask(f"recovery sh -c 'rm -r {broker}/*'")
         self.do("docker compose start broker-1 broker-2 broker-3")
 
     def recover(self, options="--yes", answer="", fails=False):

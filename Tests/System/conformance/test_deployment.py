@@ -122,9 +122,9 @@ class DeploymentTests(unittest.TestCase):
 
     def test_commands_can_be_interrupted(self):
         """The commands that users run with Compose are not process 1, which the kernel shields from Ctrl-C"""
-        services = load_compose("compose.yaml")["services"] | load_compose("compose.backup.yaml")["services"]
+        base, additions = (load_compose(file)["services"] for file in ("compose.yaml", "compose.backup.yaml"))
         for name in ("cli", "backup", "recovery"):
-            self.assertTrue(services[name].get("init"), name)
+            self.assertTrue((base.get(name, {}) | additions.get(name, {})).get("init"), name)
 
     def test_trusted_proxies(self):
         """The edges trust one address, which is the load balancer's, and which Docker gives to no other container"""
