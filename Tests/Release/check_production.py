@@ -30,8 +30,8 @@ IMAGE = f"{FRESH}:production"
 DOCKERFILE = f"""FROM {FRESH}
 ENV DEBIAN_FRONTEND=noninteractive container=docker
 RUN apt-get update && apt-get install -y --no-install-recommends systemd openssh-server mosquitto-clients \\
- && rm -r /var/lib/apt/lists/* && ssh-keygen -q -t ed25519 -N '' -f /root/.ssh/id_ed25519 \\
- && cp /root/.ssh/id_ed25519.pub /root/.ssh/authorized_keys && echo 'StrictHostKeyChecking no' >/root/.ssh/config
+ && rm -r /var/lib/apt/lists/* && ssh-keygen -q -t ed25519 -N '' -f ~/.ssh/id_ed25519 \\
+ && cp ~/.ssh/id_ed25519.pub ~/.ssh/authorized_keys && echo 'StrictHostKeyChecking no' >~/.ssh/config
 """
 
 
