@@ -558,7 +558,7 @@ final class Feed {
     if (plan.isAlone) {
       for (Filter filter : plan.added) setAside(filter, next);
     } else {
-      // The cursor moves first, because whoever waits for the filters may read it.
+      // The cursor moves first, because a caller that waits for the filters may read it.
       for (Filter filter : plan.added) filter.state = State.KEPT;
       deliver(null, next);
       keep(plan.added, next);
