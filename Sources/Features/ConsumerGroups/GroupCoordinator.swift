@@ -38,6 +38,20 @@ struct GroupCoordinator {
       !isStarted && assignments.edges.isEmpty && assignments.jobs.count == 0 && assignments.acknowledged.isEmpty
         && acknowledging.isEmpty && leaving.isEmpty
     }
+
+    var waitsForLog: Bool { !assignments.acknowledged.isEmpty || !acknowledging.isEmpty || !leaving.isEmpty }
+
+    fileprivate func mayHaveWork(_ progress: GroupProgress, committed: Offset) -> Bool {
+      isStarted && ((gap != nil && assignments.members > 0) || scheduler.mayHaveWork(progress, committed: committed))
+    }
+  }
+
+  /// Most groups are idle most of the time, and a loop can have thousands of turns in a second. So a turn that finds
+  /// no work is not repeated until something has changed.
+  private enum Activity {
+    case awake
+    /// `until` is the first end of a job's timer.
+    case resting(committed: Offset, until: Instant?)
   }
 
   /// The size of a page that is read for a group.
@@ -48,7 +62,8 @@ struct GroupCoordinator {
   /// The approximate number of ranges in one entry of the log. The rest follows with the next tick.
   static let rangesPerEntry = 16_384
 
-  private(set) var entries: [Entry] = []
+  private(set) var entries: [Entry] = [] { didSet { wake() } }
+  private var activity = Activity.awake
   /// For lookups only.
   private var byName: [GroupName: Int] = [:]
   private var lastEntry: UInt64 = 0
@@ -61,6 +76,15 @@ struct GroupCoordinator {
   var lastServed = -1
 
   var members: Int { entries.reduce(0) { $0 + $1.assignments.members } }
+
+  /// Whether no group has anything to read, to assign or to write to the log.
+  func isResting(at now: Instant, committed: Offset) -> Bool {
+    guard case .resting(committed, let until) = activity else { return false }
+    return until.map { now < $0 } ?? true
+  }
+
+  /// Call this when the stored groups may have changed. A change of an entry wakes the coordinator by itself.
+  mutating func wake() { activity = .awake }
 
   mutating func end() -> [Entry] {
     byName.removeAll()
@@ -113,16 +137,18 @@ struct GroupCoordinator {
     rangesWithoutEntry = groups.filter { !$0.doneRanges.isEmpty && byName[$0.group] == nil }.map {
       ($0.quotaOwner, $0.doneRanges.count)
     }
+    wake()
   }
 
-  /// Counts what the groups hold, and returns the index of the group to serve first.
-  mutating func beginTurn(with limit: ShardMemory, _ table: GroupTable, at now: Instant, committed: Offset) -> Int {
+  /// Counts what the groups hold, and returns the indices of those that may have work, in the order to serve them.
+  mutating func beginTurn(with limit: ShardMemory, _ table: GroupTable, at now: Instant, committed: Offset) -> [Int] {
+    let stored = entries.indices.map { table[entries[$0].group] }
     let before = exchange(&memory, with: GroupMemory(limit))
     for (owner, count) in rangesWithoutEntry { memory.add(jobs: count, for: owner) }
     var jobCounts = [Int](repeating: 0, count: entries.count)
     for index in entries.indices {
       let owner = entries[index].owner
-      if let progress = table[entries[index].group] {
+      if let progress = stored[index] {
         entries[index].scheduler.beginTurn(at: now, progress, committed: committed)
         if before.isNearlyFull(for: owner) { entries[index].scheduler.dropWaitingPages(progress) }
         // A new leader has the done ranges before it has found the jobs between them.
@@ -134,7 +160,15 @@ struct GroupCoordinator {
     for (index, count) in jobCounts.enumerated() {
       entries[index].assignments.jobLimit = memory.jobLimit(ofGroupWith: count, of: entries[index].owner)
     }
-    return lastServed + 1
+    var due: [Int] = []
+    for step in entries.indices {
+      let index = (lastServed + 1 + step) % entries.count
+      if let progress = stored[index], entries[index].mayHaveWork(progress, committed: committed) { due.append(index) }
+    }
+    if due.isEmpty, !entries.contains(where: \.waitsForLog) {
+      activity = .resting(committed: committed, until: entries.lazy.compactMap(\.assignments.jobs.firstTimerEnd).min())
+    }
+    return due
   }
 
   /// Begins the read that a scan wants, if there is memory for it. Otherwise, the other scans go on without this one.

@@ -48,7 +48,8 @@ public final class GroupFeature: ShardFeature {
       runResets(shard)
       tick(shard)
     case .maintenance: maintain(shard)
-    case .leads, .applied: break
+    case .applied: groups.wake()
+    case .leads: break
     }
   }
 
@@ -292,10 +293,10 @@ public final class GroupFeature: ShardFeature {
   /// Assigns committed messages to the edges, as far as their credit allows.
   private func distribute(_ shard: Shard) {
     guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
-    guard shard.isSettled else { return }
-    let first = groups.beginTurn(with: shard.memory, shard.table, at: shard.now, committed: shard.log.committed)
-    for step in groups.entries.indices {
-      serve((first + step) % groups.entries.count, shard)
+    let committed = shard.log.committed
+    guard shard.isSettled, !groups.isResting(at: shard.now, committed: committed) else { return }
+    for index in groups.beginTurn(with: shard.memory, shard.table, at: shard.now, committed: committed) {
+      serve(index, shard)
     }
   }
 
@@ -352,7 +353,7 @@ public final class GroupFeature: ShardFeature {
 
   /// Writes the acknowledgements since the last tick to the log, with one command for each group.
   private func tick(_ shard: Shard) {
-    guard !groups.entries.isEmpty, shard.meets(.appending) else { return }
+    guard !groups.isResting(at: shard.now, committed: shard.log.committed), shard.meets(.appending) else { return }
     var rangeCount = 0
     for index in groups.entries.indices.reversed() {
       if rangeCount > GroupCoordinator.rangesPerEntry { return }

@@ -28,6 +28,7 @@ struct GroupJobs {
   private(set) var retries: [Offset] = []
 
   var count: Int { all.count }
+  var firstTimerEnd: Instant? { timers.last?.end }
 
   func load(of edge: EdgeIdentity) -> Load { loads[edge] ?? Load() }
 

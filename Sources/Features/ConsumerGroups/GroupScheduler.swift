@@ -50,6 +50,17 @@ struct GroupScheduler {
     }
   }
 
+  /// False if there is nothing to read or to assign, until the group or the log changes or a job's timer ends.
+  func mayHaveWork(_ progress: GroupProgress, committed: Offset) -> Bool {
+    // No event says that pushes reach an edge again.
+    if assignments.edges.contains(where: { !$0.isAttached }) { return true }
+    let searchesEarly = assignments.overtaking.isActive || !assignments.jobs.retries.isEmpty
+    guard assignments.hasCredit || (searchesEarly && assignments.members > 0) else { return false }
+    return GroupScan.Kind.allCases.contains {
+      !self[$0].isIdle || position(of: $0, progress, committed: committed) != nil
+    }
+  }
+
   /// Frees the pages that cannot be used now.
   mutating func dropWaitingPages(_ progress: GroupProgress) {
     let hasCredit = assignments.hasCredit

@@ -314,13 +314,31 @@ class TimeTests(HostileTestCase):
             self.assertEqual(codes.count(0x97), 900 if number == 0 else 1000)
         self.assertLess(self.node.written_bytes() - before, 3 * MiB)
 
-    def test_many_groups_of_one_client(self):
-        """A shared subscription does not take longer because its client has many others"""
+    def join_many_groups(self):
+        """Returns a client with 1,000 shared subscriptions that are being served, and their filters."""
         self.start("--memory", "4GiB", shards=16)
         client = wire.Client(self.mqtt, user="eve", password=create_token(SECRET, "eve", 600), timeout=60)
         self.addCleanup(client.socket.close)
         filters = [f"$share/a/eve/{number:03}" for number in range(1000)]
         self.assertEqual(set(client.subscribe(*[(each, 1) for each in filters])[0]), {1})
+        # A new leader serves no group in its first second. These messages reach all 16 shards, and arrive after that.
+        batch = json.dumps([{"topic": f"eve/{number:03}", "data": 1} for number in range(200)])
+        self.assertEqual(self.node.request("POST", "/v1/publish", batch, json_headers("eve"), timeout=60)[0], 200)
+        for _ in range(200):
+            client.receive()
+        return client, filters
+
+    def test_idle_groups(self):
+        """Groups without messages add no time to the turns of their event loop"""
+        client, _ = self.join_many_groups()
+        before = self.node.processor_time()
+        for _ in range(1000):
+            client.expect_nothing()
+        self.assertLess(self.node.processor_time() - before, 1.5)
+
+    def test_many_groups_of_one_client(self):
+        """A shared subscription does not take longer because its client has many others"""
+        client, filters = self.join_many_groups()
         before = self.node.processor_time()
         for _ in range(30):
             self.assertEqual(set(client.unsubscribe(*[each.replace("/a/", "/b/") for each in filters])), {0x11})

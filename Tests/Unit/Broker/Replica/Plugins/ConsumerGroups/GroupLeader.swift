@@ -99,6 +99,7 @@ final class GroupLeader {
     let (progress, committed) = (progress, Offset(end))
     scheduler.beginTurn(at: now, progress, committed: committed)
     delivered = []
+    guard scheduler.mayHaveWork(progress, committed: committed) else { return [:] }
     var round = 0
     repeat {
       for (_, deliveries) in scheduler.assign(progress, committed: committed, isDeleted: { _ in false }) {
