@@ -45,7 +45,7 @@ final class StreamService {
     let client = http.client
     let topic = request.topic
     if let problem = Topic.validationError(topic.bytes) {
-      throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).")
+      throw Problem(.badRequest, "Invalid topic: \(problem.description).")
     }
     if head.method == .get || head.method == .head {
       return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
@@ -59,7 +59,7 @@ final class StreamService {
       throw Problem(.forbidden, "Names that begin with '$' are reserved for the system.")
     }
     guard head.method == .post || client.allows(.manage, topic) else {
-      throw client.accessProblem("Creating or deleting a stream needs the permission 'manage'.", topic: topic)
+      throw client.accessProblem("Creating or deleting a topic needs the permission 'manage'.", topic: topic)
     }
     if head.method == .delete { return request.delete(isForced: StreamQuery(head.query, http.headSpan).isForced) }
     guard client.allows(.publish, topic) else {

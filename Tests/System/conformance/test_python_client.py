@@ -445,6 +445,8 @@ class AccessTests(ClientTest):
         member.publish(topic, "kind")
         self.refusal(tidings.ForbiddenError, member.remove_message, topic, position)
         self.refusal(tidings.ForbiddenError, member.delete_topic, topic)
+        with self.assertRaisesRegex(tidings.InvalidRequestError, "Invalid topic: .* wildcards"):
+            server.delete_topic("moderated/#")
         self.assertEqual([server.remove_message(topic, position) for _ in range(2)], [True, False])
         kind, notice = server.history(topic)
         self.assertEqual(
