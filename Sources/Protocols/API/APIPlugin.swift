@@ -16,7 +16,7 @@ public struct APIPlugin: Plugin {
     let topics = TopicReads(registry)
     let consumers = ConsumerRoutes(consumers: registry.service())
     http.add([.post], "/v1/publish", .isPipelined, Batch.publish)
-    http.add([.get, .head, .post, .query], "/v1/events", .isLongLived, events.read)
+    http.add([.get, .head, .post, .query], "/v1/events", [.isLongLived, .presentsGrants], events.read)
     http.add([.get, .head], "/v1/topics/*", [], topics.readCurrentValue)
     http.add([.get, .head], "/v1/topics", [], topics.listTopics)
     http.add([.get, .head], "/v1/history", [], topics.readHistory)

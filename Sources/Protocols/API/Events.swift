@@ -45,13 +45,24 @@ final class Events {
   }
 
   func read(_ request: Request) throws(Problem) {
-    let client = request.client
     let method = request.head.method
     var parameters = ReadParameters(forSubscription: true)
     try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     let body = request.body
     if method == .post || method == .query { try parameters.parseBody(body.bytes) }
+    for grant in request.grantsInHeader { try parameters.apply("grant", grant) }
     try parameters.requireValidFilters()
+    try read(&parameters, request)
+  }
+
+  private func read(_ parameters: inout ReadParameters, _ request: Request) throws(Problem) {
+    let client = request.client
+    guard parameters.presentGrants(of: client) else {
+      return parameters.waitForTurn(of: client) { [self] waited in
+        var parameters = waited
+        do throws(Problem) { try read(&parameters, request) } catch { request.respond(error) }
+      }
+    }
     try parameters.admit(client)
     let worker = try parameters.workerOptions(at: request.edge.wallTime)
     try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)

@@ -53,6 +53,12 @@ public struct ReadParameters {
   }
 
   private var count = 0
+  private var valueBytes = 0
+  /// How many of the grants were presented, and the problem of the first one that failed.
+  private var presentedGrants = 0
+  private var grantProblem: Problem?
+  /// Whether a grant failed for a reason that can pass, for example because the node has no keys yet.
+  private var hasUndecidedGrant = false
   private var knownFilters = Set<Filter>()
   private var added = Set<Filter>()
   private var hasInvalidAddedFilter = false
@@ -94,6 +100,7 @@ public struct ReadParameters {
   /// start at the end.
   public mutating func apply(_ name: String, _ value: String) throws(Problem) {
     count += 1
+    valueBytes += value.utf8.count
     guard count <= RequestLimits.parameters else {
       throw Problem(.badRequest, "A request can have at most \(RequestLimits.parameters) parameters.")
     }
@@ -252,22 +259,49 @@ public struct ReadParameters {
     }
   }
 
-  /// Presents the grants. With `skipRefused`, it moves what the client may not read to `skipped`, and throws only if
-  /// nothing is left.
-  public mutating func admit(_ client: Client) throws(Problem) {
-    guard skipsRefused else { return try client.context.grants.present(grants, for: client, requesting: filters) }
-    let wanted = (filters + (presence.topicsToEnter + presence.topicsToWatch).map { Filter($0) }).distinct
-    var grantProblem: Problem?
-    do { try client.context.grants.present(grants, for: client, requesting: wanted) } catch {
-      guard error.isAboutAccess || error.kind == .unavailable else { throw error }
-      grantProblem = error
+  /// Presents all grants of a subscription, so that bad ones cannot hide a good one. A bad grant is not cached, and can
+  /// cost the check of a signature, so 1,000 of them would stall the event loop. Returns false if the client's turn is
+  /// over: call `waitForTurn`, and then this method again.
+  public mutating func presentGrants(of client: Client) -> Bool {
+    // `admit` refuses a request with more.
+    while presentedGrants < grants.count, grants.count <= RequestLimits.filters {
+      presentedGrants += 1
+      do { try client.context.grants.present(grants[presentedGrants - 1], for: client) } catch {
+        grantProblem = grantProblem ?? error
+        hasUndecidedGrant = hasUndecidedGrant || !error.isAboutAccess
+        if presentedGrants < grants.count, client.yieldTurn() { return false }
+      }
     }
+    return true
+  }
+
+  /// The parameters count for the client's memory while they wait.
+  public func waitForTurn(of client: Client, then: @escaping (ReadParameters) -> Void) {
+    var memory: Reservation?
+    client.reserve(valueBytes + weight, in: &memory)
+    client.runInTurn { [memory] in withExtendedLifetime(memory) { then(self) } }
+  }
+
+  /// After `presentGrants`, throws if a grant has failed. With `skipRefused`, it moves what the client may not read to
+  /// `skipped`, and throws only if nothing is left.
+  public mutating func admit(_ client: Client) throws(Problem) {
+    guard grants.count <= RequestLimits.filters else {
+      throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
+    }
+    assert(presentedGrants == grants.count, "a filter whose grant was not presented would be refused")
+    guard skipsRefused else {
+      guard var problem = grantProblem else { return }
+      // The client gives up the listed filters.
+      if !hasUndecidedGrant { problem.refusedFilters = filters.filter { !client.allows(.subscribe, $0.bytes) } }
+      throw problem
+    }
+    if let grantProblem, !grantProblem.isAboutAccess, grantProblem.kind != .unavailable { throw grantProblem }
+    let wanted = (filters + (presence.topicsToEnter + presence.topicsToWatch).map { Filter($0) }).distinct
     let refused = wanted.filter { !client.allows(.subscribe, $0.bytes) }
     if let first = refused.first {
       // One entry in the refusal log stands for the request.
       let problem = grantProblem ?? client.accessProblem("You may not subscribe to '\(first)'.", topic: first.bytes)
-      // The problem of the grants lists no filters unless all grants were examined.
-      let isFinal = grantProblem?.refusedFilters.isEmpty != true
+      let isFinal = !hasUndecidedGrant
       let reason = grantProblem.map { " " + $0.detail } ?? (problem.kind == .unauthorized ? " Sign in first." : "")
       skipped += refused.map {
         isFinal

@@ -40,7 +40,7 @@ extension HTTPSession {
     case .accepted(let access):
       do {
         try edge.signIns.use(access, for: client)
-        try presentGrants(client)
+        if !route.traits.contains(.presentsGrants) { try presentGrants(client) }
         signInProblem = nil
       } catch { signInProblem = error }
     // Browsers keep sending a cookie that is no longer valid. What everybody may read must remain available.

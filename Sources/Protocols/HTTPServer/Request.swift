@@ -1,3 +1,4 @@
+internal import Access
 public import Core
 public import EdgeKit
 public import HTTP
@@ -44,6 +45,13 @@ public final class Request {
   public func field(_ name: HTTPFieldName) -> String? { session.head.first(name).map { headSpan.text($0) } }
 
   public var isFromBrowser: Bool { session.isFromBrowser }
+
+  /// The grants in `Tidings-Grant`. The header of an anonymous client is ignored, as on all other routes.
+  public var grantsInHeader: [String] {
+    guard client.access.identity.isSignedIn, let field = session.head.fields.first(named: "tidings-grant", in: headSpan)
+    else { return [] }
+    return headSpan.text(field).split { $0 == "," || $0 == " " }.map(String.init)
+  }
 
   /// Whether a link or an image on another site can have caused the request, with the credentials of the browser's user
   /// (cross-site request forgery).

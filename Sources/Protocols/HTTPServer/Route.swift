@@ -29,6 +29,8 @@ public final class Route {
     /// Sends browsers an empty event stream instead of the status 503. An `EventSource` gives up permanently at any
     /// error status, but reconnects when a stream ends.
     public static var keepsEventSources: Traits { Traits(rawValue: 256) }
+    /// The handler presents `Request.grantsInHeader`. For other routes the session does, and a bad one fails the request.
+    public static var presentsGrants: Traits { Traits(rawValue: 512) }
   }
 
   /// Must respond to the request, now or later. A problem that it throws is the response.

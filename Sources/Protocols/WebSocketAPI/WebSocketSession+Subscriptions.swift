@@ -59,7 +59,7 @@ extension WebSocketSession: Subscriber {
     func refuse(_ problem: Problem) {
       sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id)
     }
-    var parameters: ReadParameters
+    let parameters: ReadParameters
     switch try readParameters(in: text) {
     case .success(let found): parameters = found
     case .failure(let problem): return refuse(problem)
@@ -70,6 +70,23 @@ extension WebSocketSession: Subscriber {
     }
     guard let id, !id.isEmpty else {
       return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses."))
+    }
+    subscribe(with: parameters, id, receivedAt: time, client)
+  }
+
+  private func subscribe(with parameters: ReadParameters, _ id: Bytes, receivedAt time: WallTime, _ client: Client) {
+    func refuse(_ problem: Problem) {
+      sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id)
+    }
+    var parameters = parameters
+    guard parameters.presentGrants(of: client) else {
+      isFindingStart = true
+      return parameters.waitForTurn(of: client) { [self] waited in
+        isFindingStart = false
+        guard client.session === self else { return }
+        subscribe(with: waited, id, receivedAt: time, client)
+        runDeferred(client)
+      }
     }
     do { try parameters.admit(client) } catch {
       return sendError(client, error.skippedFilters.isEmpty ? .init(ofGrant: error) : .init(skippingAll: error), id: id)

@@ -84,8 +84,8 @@ final class WebSocketSession {
   var isSigningIn = false
   /// Whether further input waits until publishes have their results.
   var isWaitingForResults = false
-  /// Whether a subscription waits for its consumer. Meanwhile further `subscribe` and `unsubscribe` operations wait,
-  /// and the existing subscriptions continue.
+  /// Whether a subscription waits for its consumer, or for the check of its grants. Meanwhile further `subscribe` and
+  /// `unsubscribe` operations wait, and the existing subscriptions continue.
   var isFindingStart = false
   var subscriptionMemory = CompactCursors()
   @OnDemand var pending: Pending

@@ -207,15 +207,15 @@ def test_refused_filters(edge):
 
 
 def test_filters_of_bad_grants(edge):
-    """The refusal of bad grants lists their filters too, but never one whose grant the node has not examined"""
+    """The refusal of bad grants lists their filters too, however many they are"""
     socket = connect(edge, "di")
-    for count, is_listed in ((1, True), (15, True), (16, False)):
+    for count in (1, 100):
         bad = [f"bad/{number}" for number in range(count)]
         request = {
             "topics": [*bad, "good", "none"],
             "grants": [*(grant("bob", topic) for topic in bad), grant("di", "good")],
         }
-        expected = [*bad, "none"] if is_listed else None
+        expected = [*bad, "none"]
         for accept in ("application/json", "text/event-stream"):
             status, _, answer = edge.request(
                 "POST", "/v1/events", json.dumps(request), headers("di") | {"Accept": accept}

@@ -90,10 +90,28 @@ def test_the_start_of_a_refused_room_is_not_applied_to_the_others(nodes):
         assert json.loads(nodes[0].request("POST", "/v1/events", body, bearer("ann"))[2])["events"] == []
 
 
-def test_a_grant_that_was_not_examined_is_not_finally_refused(nodes):
-    body = {"topics": ["hall", "rooms/1"], "grants": ["bad"] * 16 + MIXED["grants"], "skipRefused": True}
-    page = json.loads(nodes[0].request("POST", "/v1/events", json.dumps(body), bearer("ann"))[2])
-    assert statuses(page["refused"]) == {"rooms/1": 503}
+def test_many_bad_grants_hide_no_good_one(nodes):
+    """Their check takes several turns of the event loop, and the connection's next request waits for it"""
+    bad = [f"bad/{number}" for number in range(1_000)]
+    grants = [create_grant(SECRET, "bob", topic) for topic in bad] + MIXED["grants"]
+    body = {"topics": [*bad, "rooms/1"], "grants": grants, "skipRefused": True}
+    status, _, page = nodes[0].request("POST", "/v1/events", json.dumps(body), bearer("ann"))
+    assert (status, statuses(json.loads(page)["refused"])) == (200, dict.fromkeys(bad, 403))
+    with contextlib.closing(WebSocket(nodes[0].port, headers=[": ".join(*bearer("ann").items())])) as socket:
+        socket.send({"op": "subscribe", "id": 1} | body)
+        socket.send({"op": "unsubscribe", "id": 1})
+        assert statuses(socket.message("refused") for _ in bad) == dict.fromkeys(bad, 403)
+        socket.message("subscribed")
+        socket.message("unsubscribed")
+
+
+def test_a_bad_grant_in_the_header_is_skipped_too(nodes):
+    headers = bearer("ann") | {"Tidings-Grant": ", ".join(["bad"] * 20 + MIXED["grants"])}
+    path = "/v1/events?topic=hall&topic=rooms/1&topic=rooms/2"
+    status, _, page = nodes[0].get(f"{path}&skipRefused=true", headers)
+    assert (status, statuses(json.loads(page).get("refused", []))) == (200, {"rooms/2": 403})
+    status, _, problem = nodes[0].get(path, headers)
+    assert (status, json.loads(problem)["topics"]) == (403, ["rooms/2"])
 
 
 def test_a_stream_for_presence_alone_outlives_one_of_its_grants(nodes):
