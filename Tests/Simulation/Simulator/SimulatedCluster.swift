@@ -235,7 +235,7 @@ public final class SimulatedCluster {
       soon { self.moderator?.performNextAction(self) }
       after(.seconds(1)) { SimulatedLatecomer(seed: self.plan.seed).performNextAction(self) }
     }
-    if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
+    if plan.pollsAsWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.managesClients { soon(disconnectRandomStream) }
     if plan.managesClients { soon(traceEverything) }
     if let administrator { soon { administrator.performNextAction(self) } }

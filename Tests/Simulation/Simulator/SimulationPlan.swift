@@ -48,6 +48,7 @@ public struct SimulationPlan: Sendable {
   var workers = 0
   /// Whether a worker that polls belongs to their group.
   var hasHTTPWorker = false
+  var pollsAsWorker: Bool { workers > 0 && hasHTTPWorker }
   var redisClients = 0
   /// For the ticker. The other Redis clients share their topics with all protocols, so they need none.
   var hasRedisPrefix = false

@@ -52,6 +52,9 @@ public struct SimulationReport: Sendable {
   public var roomsLost = 0
   public var removedMessages = 0
   public var workerDeliveries = 0
+  /// Deliveries to a worker with an attempt above 1, and those for which the check has allowed no other attempt.
+  public var laterAttempts = 0
+  public var exactLaterAttempts = 0
   public var webhookDeliveries = 0
   /// Those that arrived before an earlier message of another topic in their shard.
   public var webhookOvertakings = 0
@@ -81,7 +84,7 @@ public struct SimulationReport: Sendable {
       \.damageFound, \.repaired, \.restarts, \.replacements, \.removals, \.restores, \.stoppedShards, \.forks,
       \.revocations, \.outcasts, \.guestDeliveries, \.hostileRequests, \.http2Connections, \.redisAcknowledged,
       \.redisDeliveries, \.workerDeliveries, \.webhookDeliveries, \.webhookOvertakings, \.webhookFailures,
-      \.resentFailures, \.unstoredDeliveries,
+      \.resentFailures, \.unstoredDeliveries, \.laterAttempts, \.exactLaterAttempts,
       \.roomsLost, \.removedMessages, \.splits, \.ruleChanges, \.statesTaken, \.faultsInSplits,
     ]
     for counter in counters { self[keyPath: counter] += other[keyPath: counter] }

@@ -163,6 +163,7 @@ enum SimCommand {
         + "\(report.streamsExpired) expired; \(report.streamReads) reads, all checked; "
         + "\(report.erasedBytes / 1024) KiB of deleted messages removed from the disks",
       "HTTP workers      \(report.workerDeliveries) messages, all checked",
+      "later attempts    \(report.laterAttempts), of which \(report.exactLaterAttempts) had only one correct number",
       "webhooks          \(report.webhookDeliveries) posts, all checked; \(report.webhookOvertakings) overtook another topic",
       "failures          \(report.webhookFailures) of webhooks; \(report.resentFailures) of workers, all sent again",
       "forks             \(report.forks) of streams with pipelining producers, all checked",

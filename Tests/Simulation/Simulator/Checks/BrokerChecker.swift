@@ -27,6 +27,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   private var reads: [Request: PageCheck] = [:]
   private var backwardReads: [Request: BackwardPageCheck] = [:]
   private var freshness: [Request: FreshnessCheck] = [:]
+  private var leadsSince: [ShardID: Instant] = [:]
   private var logEndRecordedAt: [ShardID: Instant] = [:]
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
@@ -97,6 +98,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
         if case .read(let reply) = addressed.reply { try check(reply, for: addressed.edge, of: shard) }
         try checkFreshness(of: addressed.reply, for: addressed.edge, committed: offset)
         if addressed.reply.progress != nil { try check(backwardPage: addressed.reply, for: addressed.edge) }
+        if cluster.plan.pollsAsWorker { observeJobs(in: addressed.reply, of: shard) }
         guard let reply = SessionReply(addressed.reply) else { continue }
         try check(
           reply,
@@ -110,6 +112,12 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     } catch { cluster.fail(error.text) }
     cluster.slowJobs?.observe(output, of: shard, on: machine, cluster)
     if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
+  }
+
+  private func observeJobs(in reply: ShardReply, of shard: ShardID) {
+    guard let since = leadsSince[shard] else { return }
+    let map = cluster.ledger.map
+    cluster.ledger.attempts.observe(reply, of: .init(shard: shard, since: since), in: map, at: cluster.now)
   }
 
   private func check(_ reply: ReadReply, for edge: EdgeLoopID, of shard: ShardID) throws(CheckError) {
@@ -230,6 +238,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     switch fact {
     case .becameLeader(let term):
       cluster.lastElection = cluster.now
+      leadsSince[shard] = cluster.now
       try cluster.ledger.recordLeader(name, shard: shard.index, term: term)
     case .opened(let verdict, _, _):
       committed[shard] = nil

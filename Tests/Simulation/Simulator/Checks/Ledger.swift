@@ -69,6 +69,7 @@ struct Ledger {
   /// False once the brokers with correct clocks have been no majority.
   var areTimesGuaranteed = true
   var sharedSubscriptionChecker = SharedSubscriptionChecker()
+  var attempts = AttemptCheck()
   /// Whether subscribers may receive expired messages. If the time of a shard is ahead, it does not advance while the
   /// shard has no leader, so a restart of all brokers after a quiet time extends the life of its messages.
   var toleratesExpired = false
@@ -254,6 +255,7 @@ struct Ledger {
           return CheckError("the group has given up message \(number) after attempt \(attempts), which is not the last")
         }
         givenUpByGroup.append((entry.offset, number))
+        self.attempts.recordDeadLetter(of: position)
       }
       return nil
     } catch { return error }

@@ -18,16 +18,23 @@ struct SimulatedWorker {
     let target = "/v1/events?group=workers&\(filter)&ackWait=2&attempts=\(Self.attempts)&wait=2&limit=\(limit)"
     cluster.request("GET", target, to: node) { response throws(CheckError) in
       cluster.after(.milliseconds(cluster.clientRandom.below(600))) { poll(cluster) }
-      guard let response, try isSuccess(response) else { return }
+      guard let response, try isSuccess(response) else {
+        return cluster.ledger.attempts.recordLostPoll(at: cluster.now)
+      }
       cluster.ledger.sharedSubscriptionChecker.start(cluster.ledger.topicMessages)
       guard response.status == 200 else { return }
       var positions: [String] = []
       for event in try ReceivedJSON.elements(of: ReceivedJSON.members(of: response.body)["events"] ?? "") {
         let event = try ReceivedJSON.members(of: event)
         let position = try ReceivedJSON.position(event["position"] ?? "")
-        guard let attempt = event["attempt"].flatMap({ Int($0) }), attempt >= 1 else {
+        guard let attempt = event["attempt"].flatMap({ Int($0) }) else {
           throw CheckError("the HTTP worker received \(position) without the number of its attempt")
         }
+        cluster.log("the HTTP worker receives attempt \(attempt) of \(position)")
+        let map = cluster.ledger.map
+        let isExact = try cluster.ledger.attempts.checkDelivery(of: position, attempt: attempt, in: map)
+        if attempt > 1 { cluster.report.laterAttempts += 1 }
+        if attempt > 1, isExact { cluster.report.exactLaterAttempts += 1 }
         guard cluster.clientRandom.below(5) > 0 else {
           leaveUndone(position, attempt: attempt, filter, cluster)
           continue
@@ -58,10 +65,12 @@ struct SimulatedWorker {
     cluster.after(.milliseconds(cluster.clientRandom.below(3) == 0 ? 1500 + cluster.clientRandom.below(2000) : 10)) {
       guard let node = cluster.randomEdge else { return }
       let body = "{\"position\":\"\(position)\",\"attempt\":\(attempt)\(more)}"
+      if action == "release" { cluster.ledger.attempts.recordRelease(of: position, attempt: attempt) }
       cluster.request("POST", "/v1/groups/workers/\(action)?\(filter)", body: body, to: node) {
         response throws(CheckError) in
         cluster.log(
           "the HTTP worker's \(action) of \(position) gets \(response.map { "\($0.status)" } ?? "no response")")
+        if action == "release", response?.status == 204 { cluster.ledger.attempts.confirmRelease(of: position) }
         if let response, response.status != 404, response.status != 409 { _ = try isSuccess(response) }
       }
     }
