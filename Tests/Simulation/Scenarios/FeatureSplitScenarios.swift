@@ -68,6 +68,29 @@ struct FeatureSplitScenarios {
     }
   }
 
+  @Test("After a split, a request about a job's earlier attempt does not take the job from its worker")
+  func earlierAttemptAfterSplit() {
+    scenario(with: oneShard) { cluster in
+      func poll() throws -> [String: String] {
+        let body = try cluster.require(200, "GET", "/v1/events?group=g&topic=h/%23&since=earliest&ackWait=600")
+        return try #require(SimulatedCluster.list("events", in: body.text).first)
+      }
+      try cluster.publish(jobs(0..<1))
+      let position = try #require(poll()["position"])
+      func status(of action: String, attempt: Int) throws -> Int {
+        let time = action == "extend" ? #","ackWait":600"# : ""
+        let body = #"{"position":"\#(position)","attempt":\#(attempt)\#(time)}"#
+        return try cluster.ask(cluster.edges[0], "POST", "/v1/groups/g/\(action)?topic=h/%23", body: body).status
+      }
+      #expect(try status(of: "retry", attempt: 1) == 204 && poll()["attempt"] == "2")
+      try cluster.split(to: 2)
+      try cluster.wait(.seconds(3))
+      #expect(try status(of: "extend", attempt: 1) == 409)
+      let running = try status(of: "extend", attempt: 2)
+      withKnownIssue("The half without the job believes the first request") { #expect(running == 204) }
+    }
+  }
+
   @Test(
     "Each list is complete",
     arguments: ["/v1/consumers?search=listed", "/v1/owned?kind=consumers", "/v1/cluster/tree?prefix=h/"])

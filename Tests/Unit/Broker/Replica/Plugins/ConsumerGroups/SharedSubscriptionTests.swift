@@ -11,6 +11,7 @@ import Testing
 extension AddressedReply {
   fileprivate var push: (value: GroupPush, pieces: [Bytes])? { reply.pushed(as: GroupPush.self) }
   fileprivate var gap: ReadGap? { if case .assigned(_, let gap, _) = push?.value { gap } else { nil } }
+  fileprivate var repeats: [RepeatedJob] { if case .assigned(_, _, let jobs) = push?.value { jobs } else { [] } }
   fileprivate var finished: [Offset]? { if case .finished(_, let offsets) = push?.value { offsets } else { nil } }
 }
 
@@ -199,6 +200,46 @@ extension Harness {
     _ = harness.acknowledge(Array(given[2...]))
     harness.settleTurns()
     #expect(harness.removeAssigned().map(\.payload) == ["1", "2", "5", "6"])
+  }
+
+  @Test("A failure that an edge reports twice does not end the next attempt")
+  func repeatedFailure() throws {
+    let harness = try Harness()
+    _ = harness.join()
+    harness.settleTurns()
+    harness.publish([Draft("a/x")])
+    harness.settleTurns()
+    let job = JobAttempt(Offset(try #require(harness.removeAssigned().first).offset), 1)
+    for _ in 0..<2 {
+      harness.share(.countFailure([job.offset]))
+      harness.share(.release([job.offset]))
+      harness.settleTurns()
+    }
+    let attempts = harness.replies.flatMap(\.repeats).map(\.job.attempt)
+    withKnownIssue("The request names no attempt") { #expect(attempts == [2, 2]) }
+  }
+
+  @Test("The jobs that workers name at a new leader stay within their owner's quota, apart from 256 in each group")
+  func quotaOfNamedJobs() throws {
+    let harness = try Harness()
+    let groups = (0..<40).map { GroupName(name: Bytes("user:eve\0\($0)"), filter: Harness.group.filter) }
+    func askAll(_ operation: GroupOperation) {
+      for group in groups {
+        harness.receive(ShardRequest(edge: EdgeLoopID(1), ticket: harness.ticket(), .group(group, operation)))
+      }
+    }
+    askAll(.create(after: .zero))
+    harness.publish(Array(repeating: Draft("a/x"), count: 1024))
+    harness.settleTurns()
+    try harness.reopen()
+    harness.replica.use(memoryBytes: 64 << 20)
+    harness.settleTurns()
+    askAll(.changeLeases((1...1024).map { JobAttempt(Offset($0), 1) }, .extend(.seconds(30))))
+    harness.settleTurns()
+    let answers = try harness.replies.compactMap { try FeatureAnswer<GroupAnswer>($0.reply)?.result.get() }
+    try #require(answers.count == groups.count)
+    let accepted = answers.reduce(0) { $0 + 1024 - $1.lost.count }
+    withKnownIssue("Each group accepts jobs beyond the quota") { #expect(accepted == 32_768 + 8 * 256) }
   }
 
   @Test("The messages of a lost edge go to another one, and so do released messages")

@@ -5,6 +5,7 @@ import HTTPServer
 import JSON
 import MQTTServer
 import Redis
+import ShardAPI
 import Testing
 
 @testable import Edge
@@ -55,6 +56,16 @@ struct RefusalTests {
       "1 forbidden redis cache other",
     ]
     #expect(Self.recorded(harness) == expected)
+  }
+
+  @Test("A message that is refused only because its predecessor was refused is not recorded")
+  func behindRefusedMessage() throws {
+    let fixture = try AccessFixture()
+    fixture.harness.shard(of: "orders/1").refusal = .predecessorMissing
+    #expect(try fixture.status(post("/v1/topics/orders/1", "1", fixture.bearer("writer"))) == 424)
+    withKnownIssue("The log names 'ifStored', which the libraries set") {
+      #expect(Self.recorded(fixture.harness) == [])
+    }
   }
 
   @Test("Administrators learn who could not sign in and why, while a guesser gets one answer for all names")

@@ -100,6 +100,28 @@ import Testing
     #expect(reports() == ["release [2]", "finish [2]"])
   }
 
+  @Test("A job does not run again at an edge whose release of it can still reach the leader")
+  func repeatedRelease() throws {
+    let client = try stream()
+    let offsets = try assign("job1")
+    func assignAgain() -> [String] {
+      _ = client.takeBytes()
+      shard.push(
+        .assigned(group, gap: nil, repeats: [RepeatedJob(JobAttempt(offsets[0], 2), isSuspect: true)]), offsets)
+      harness.settle()
+      return jobs(of: client)
+    }
+    shard.repliesToGroups = false
+    harness.advance(by: .seconds(4))
+    let unanswered = shard.drainGroupRequests()
+    withKnownIssue("The repeated release takes the second attempt back") { #expect(assignAgain() == []) }
+    shard.repliesToGroups = true
+    for request in unanswered { shard.answerGroup(request.ticket, .noQuorum) }
+    harness.advance(by: .seconds(2))
+    #expect(reports() == ["release [1]"])
+    withKnownIssue("The edge still has the lease of the second attempt") { #expect(assignAgain() == ["job1"]) }
+  }
+
   @Test(
     "Each delivery has its number",
     arguments: ["text/event-stream", "application/x-ndjson", "application/json", "websocket"])
@@ -249,5 +271,8 @@ import Testing
     #expect(harness.shards.flatMap { $0.drainGroupRequests() }.isEmpty)
     shard.refusal = .quotaExceeded
     #expect(try fixture.status(request(Self.path, bearer)) == 403)
+    shard.refusal = .overloaded
+    let status = try fixture.status(request(Self.path, bearer))
+    withKnownIssue("An overload is reported as a quota") { #expect(status == 503) }
   }
 }
