@@ -60,9 +60,12 @@ def pytest_runtest_setup(item):
 
 
 def pytest_itemcollected(item):
-    """Gives the mark `searched` to the tests that Tests/search runs."""
-    if item.get_closest_marker("slow") or item.get_closest_marker("alone") or search.is_imported_by(item.path):
+    """Gives the mark `searched` to the tests that Tests/search runs, and `slow` to three of four cases of a sampled test."""
+    marks = {mark.name for mark in item.iter_markers()}
+    if marks & {"slow", "alone", "sampled"} or search.is_imported_by(item.path):
         item.add_marker("searched")
+    if {"sampled", "parametrize"} <= marks and max(item.callspec.indices.values()) % 4:
+        item.add_marker("slow")
 
 
 def pytest_collection_modifyitems(config, items):
@@ -101,6 +104,7 @@ def pytest_configure(config):
     config.addinivalue_line(
         "markers", "alone: the test needs an idle machine, so Tests/search runs it, and not .ci/run"
     )
+    config.addinivalue_line("markers", "sampled: .ci/run takes a part of its cases or libraries, and Tests/search all")
     config.addinivalue_line("markers", "searched: Tests/search runs the test; this mark is given automatically")
     config.addinivalue_line("markers", "known_long_turn(cause): a node is known to have a long turn in this test")
 

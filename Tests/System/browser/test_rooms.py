@@ -4,10 +4,11 @@ import json
 import pathlib
 import secrets
 import tempfile
+import time
 
 from harness.access import create_token
 from harness.browser import BrowserTestCase
-from harness.clients import PATIENCE
+from harness.clients import PATIENCE, website
 from harness.cluster import Cluster
 
 SECRET = secrets.token_hex(32).encode()
@@ -136,11 +137,16 @@ class RoomTests(BrowserTestCase):
     def test_busy_page(self):
         """A page that is busy for longer than it waits for a node does not blame the node"""
         self.open("dee", "longpoll", 1_100, together=100)
+        slow = self.enterContext(website(lambda _: time.sleep(8.1) or (200, {"Access-Control-Allow-Origin": "*"}, "")))
+        self.page.run(f"window.slow = {json.dumps(slow.url)}")
         self.page.run("""
           const send = fetch;
           window.fetch = (...request) => {
             window.fetch = send;
-            for (const end = Date.now() + 8_100; Date.now() < end; );
+            // A synchronous request blocks the page like a long computation, but needs no processor.
+            const blocking = new XMLHttpRequest();
+            blocking.open("GET", slow, false);
+            blocking.send();
             window.wasBusy = true;
             return send(...request);
           };

@@ -5,6 +5,8 @@ import json
 import secrets
 import urllib.request
 
+import pytest
+
 from harness import javascript
 from harness.access import create_token
 from harness.browser import BrowserTestCase
@@ -131,6 +133,7 @@ class TutorialTests(BrowserTestCase):
         self.shows(ann, members, "ann")
         self.assertEqual((bob.evaluate('fetch("/token").then(({ status }) => status)'), ann.console), (401, []))
 
+    @pytest.mark.slow
     def test_django(self):
         """The page of the Django tutorial shows a user's earlier and new notifications, and none of another user"""
 

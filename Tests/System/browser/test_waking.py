@@ -6,8 +6,9 @@ from harness import javascript
 from harness.browser import BrowserTestCase
 from harness.node import Node
 from harness.proxy import Proxy
+from harness.search import time_limit
 
-CURRENT_WITHIN = 3_000  # milliseconds after waking
+CURRENT_WITHIN = 1_000 * time_limit(3)  # milliseconds after waking
 
 PAGE = """
   const { connect } = await import("/tidings.js");

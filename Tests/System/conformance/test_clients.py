@@ -68,6 +68,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_start(self):
         """A subscription can start with the last messages, or with more current values than its buffer holds"""
         self.store([{"topic": f"open/start/{number}", "data": str(number), "retain": True} for number in range(1_200)])
@@ -83,6 +84,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_split(self):
         """Subscriptions continue through a split, and the cursor of each message resumes exactly after it"""
 
@@ -158,10 +160,12 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.exchange_during(self.first.kill, lambda: self.cluster.leader_of(0).kill(), kill_brokers)
 
+    @pytest.mark.sampled
     def test_drain(self):
         """Nothing is lost or repeated when the client's node drains"""
         self.exchange_during(lambda: self.assertEqual(self.first.terminate(PATIENCE), 0))
 
+    @pytest.mark.sampled
     def test_all_in_one_room(self):
         """All libraries publish to one room while their node and a leader are killed, and all receive the same messages in the same order"""
 
@@ -208,6 +212,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_gap(self):
         """A cursor of another cluster, and one that retention has passed, give a gap and then the remaining messages"""
         node = self.enterContext(Node("--shards", "1", "--retention", "1h,1MiB"))
@@ -235,6 +240,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_backoff(self):
         """The delays between attempts are random and grow, and are not shorter than Retry-After"""
         attempts = collections.defaultdict(list)
@@ -448,6 +454,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_slow_consumer(self):
         """A subscriber that takes nothing stops reading from its node, and later receives everything in order, although that node is killed"""
 
@@ -489,6 +496,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         node.start()
         self.each(lambda library: self.assertFalse(library.pending.result(PATIENCE)["duplicate"]))
 
+    @pytest.mark.sampled
     def test_wrong_address(self):
         """An address that is malformed, belongs to another server or has an untrusted certificate fails at once"""
         subprocess.run([BINARY, "certificate", "--out", self.folder], check=True, capture_output=True)
@@ -552,6 +560,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_refused_token(self):
         """A token that is missing, malformed, forged or expired fails after one request for another"""
 
@@ -598,6 +607,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         other_server = self.enterContext(website(lambda _: (404, {}, "Not found"))).url
         self.each(check)
 
+    @pytest.mark.sampled
     def test_invalid_request(self):
         """An invalid topic, filter or cursor and a message that is too large fail at once, with the reason"""
 
@@ -619,6 +629,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     # -- Several addresses, grants, and optional features
 
+    @pytest.mark.sampled
     def test_several_addresses(self):
         """A client changes to the next address, and the cursor of each item resumes exactly after it"""
 
@@ -667,6 +678,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         tokens, grants = (self.enterContext(website(each)) for each in (lambda _: (200, {}, issued), answer))
         return library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
 
+    @pytest.mark.sampled
     def test_many_grants(self):
         """A client asks for up to 500 grants at once, leaves out what the token allows, and reports each failure of the function"""
 
@@ -685,6 +697,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_losing_one_of_many(self):
         """A subscription continues without the rooms that it never had or loses, misses nothing of the others, and fails with the last"""
 
@@ -724,6 +737,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         admin = {"Authorization": f"Bearer {token(user='root')}"}
         self.each(check)
 
+    @pytest.mark.sampled
     def test_listed_refusal(self):
         """A client learns all refused filters from one answer, and finds the room of a bad grant too"""
 

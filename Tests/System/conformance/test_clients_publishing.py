@@ -6,6 +6,8 @@ import queue
 import re
 import threading
 
+import pytest
+
 from harness import clients_cluster
 from harness.access import create_grant
 from harness.clients import PATIENCE, website
@@ -201,6 +203,7 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_bad_message_fails_alone(self):
         """A message that is invalid, too large, forbidden or loses its If-Match gets its own error, and the others are stored"""
         bad = [
@@ -221,6 +224,7 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_burst(self):
         """2,000 publishes to different topics need at most 8 connections and 100 requests"""
 
@@ -286,6 +290,7 @@ class PublishingTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_full_queue_and_close(self):
         """The queue takes 32 MiB. When the client is closed, each call learns whether its message may be stored"""
 

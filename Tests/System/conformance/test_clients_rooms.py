@@ -147,6 +147,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_forty_rooms(self):
         """A phone returns and adds 40 rooms with their last 50 messages. One shard and eight give it the same"""
         rooms = [f"open/forty/{number}" for number in range(40)]

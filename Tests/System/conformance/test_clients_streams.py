@@ -7,6 +7,8 @@ import re
 import shutil
 import threading
 
+import pytest
+
 from harness import clients_cluster, downloads
 from harness.clients import PATIENCE, LastBytes
 from harness.clients_cluster import needs
@@ -71,6 +73,7 @@ class StreamTests(clients_cluster.AdaptersTestCase):
 
     # -- Catching up
 
+    @pytest.mark.sampled
     @needs("catch-up")
     def test_download(self):
         """An answer of 17 kB in 3,000 messages costs at most 60 kB and two requests: after an outage, on a new client, and on a busy one"""
@@ -117,6 +120,7 @@ class StreamTests(clients_cluster.AdaptersTestCase):
         self.assertGreaterEqual(len("".join(texts)), 16_500)
         self.each(check)
 
+    @pytest.mark.sampled
     @needs("catch-up")
     def test_busy_topic(self):
         """A client that is far behind at each of its requests gets a live stream with the second one"""
@@ -142,6 +146,7 @@ class StreamTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     @needs("catch-up")
     def test_cut_while_catching_up(self):
         """Nothing is lost or repeated if a compressed response breaks in its header, its data or its checksum"""
@@ -195,6 +200,7 @@ class StreamTests(clients_cluster.AdaptersTestCase):
 
     # -- Streams
 
+    @pytest.mark.sampled
     def test_cut_at_any_byte(self):
         """Nothing is lost or repeated if the connection breaks at any byte of a message, also inside a character"""
 
@@ -222,6 +228,7 @@ class StreamTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     def test_large_message(self):
         """A payload of 1 MiB arrives whole, live and in the history"""
 

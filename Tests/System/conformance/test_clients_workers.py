@@ -159,6 +159,7 @@ class WorkerTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     @needs("workers")
     def test_killed_worker(self):
         """Another worker gets its jobs, as their second attempt"""
@@ -213,6 +214,7 @@ class WorkerTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     @needs("workers")
     def test_stopping_busy_workers(self):
         """The jobs that are on their way to a worker when it stops lose no attempt"""
@@ -252,6 +254,7 @@ class WorkerTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @pytest.mark.sampled
     @needs("workers")
     def test_requests_are_shared(self):
         """One request extends eight jobs. While the answer to an acknowledgement is missing, the next ones gather"""

@@ -108,6 +108,7 @@ def test_the_commands_are_found():
     assert ("", compose.SINGLE_NODE) in choices and len(compose.additions()) >= 4
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("names", list(itertools.permutations(compose.additions(), 2)), ids="-then-".join)
 def test_additions(project, names):
     """Each addition keeps what another one has set, in either order"""

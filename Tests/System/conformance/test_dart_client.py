@@ -66,9 +66,15 @@ def test_check(name, project, node):
 
 
 def test_package(project):
-    """The analyser finds nothing, every public name has a comment, and their links work"""
+    """The analyser finds nothing, and every public name has a comment"""
     dart("pub", "get", "--offline", cwd=project / "tidings")
     dart("analyze", "--fatal-infos", cwd=project / "tidings")
+
+
+@pytest.mark.slow
+def test_reference(project):
+    """The links in the comments work"""
+    dart("pub", "get", "--offline", cwd=project / "tidings")
     assert "Found 0 warnings and 0 errors" in dart("doc", "--output", project / "reference", cwd=project / "tidings")
 
 

@@ -12,6 +12,8 @@ import unittest
 import jsonschema
 import yaml
 
+import pytest
+
 from harness.cluster import Cluster
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.stored import assert_backs_up
@@ -76,6 +78,7 @@ class DeploymentTests(unittest.TestCase):
         options = self.accepted_options(image_environment(), *single["command"].split()[1:])
         self.assertGreater(int(single["stop_grace_period"][:-1]), int(options["drain-window"][:-1]) + CLOSING)
 
+    @pytest.mark.slow
     def test_context_of_the_image(self):
         """The files that Docker gets are a whole package without the tests, so a changed test compiles nothing"""
         included = re.findall(r"^!(.+)$", (ROOT / ".dockerignore").read_text(), re.MULTILINE)

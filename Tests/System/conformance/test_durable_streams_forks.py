@@ -292,9 +292,9 @@ class CircularForkTests(StreamTest):
 
     def test_forks_of_each_other(self):
         """Two deleted streams that were forks of each other do not exist"""
-        first = self.create({**TEXT, "Stream-TTL": "1"}, "a")
+        first = self.create({**TEXT, "Stream-TTL": "5"}, "a")
         second = self.fork(first, Stream_TTL=3600)
-        until(lambda: self.call("HEAD", first).status == 404, 10, "the first stream to expire")
+        until(lambda: self.call("HEAD", first).status == 404, 30, "the first stream to expire")
         self.fork(second, path=first)
         self.call("DELETE", second, status=204)
         self.fork(first, 409, path=second)

@@ -18,18 +18,17 @@ from harness.node import until
 class LifeSpanTests(StreamTest):
     def test_expiry(self):
         """A stream expires when it is neither read nor written for its time to live, or at a given time"""
-        soon = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=2)
+        soon = datetime.datetime.now(datetime.UTC) + datetime.timedelta(seconds=5)
         fixed = self.create({**TEXT, "Stream-Expires-At": soon.isoformat()}, "a")
-        idle = self.create({**TEXT, "Stream-TTL": "2"}, "a")
-        asked = self.create({**TEXT, "Stream-TTL": "2"}, "a")
-        read = self.create({**TEXT, "Stream-TTL": "2"}, "a")
-        written = self.create({**TEXT, "Stream-TTL": "2"}, "a")
-        self.assertEqual(self.call("HEAD", idle)["Stream-TTL"], "2")
+        read, written, idle, asked = (self.create({**TEXT, "Stream-TTL": "5"}, "a") for _ in range(4))
+        self.assertEqual(self.call("HEAD", idle)["Stream-TTL"], "5")
         self.assertTrue(self.call("HEAD", fixed)["Stream-Expires-At"].startswith(f"{soon:%Y-%m-%dT%H:%M}"))
-        for _ in range(4):
-            time.sleep(0.8)
+        end, text = time.monotonic() + 6.2, "a"
+        while time.monotonic() < end:
+            time.sleep(0.2)
             self.read(read)
             self.append(written, "b")
+            text += "b"
             self.call("HEAD", asked)
             self.call("GET", fixed)
         for path in (fixed, idle, asked):
@@ -37,11 +36,11 @@ class LifeSpanTests(StreamTest):
                 self.call(method, path, TEXT if body else {}, body, 404)
             self.create(JSON, "[1]", path)
             self.assertEqual(self.text(path), "[1]")
-        self.assertEqual(self.text(written), "abbbb")
+        self.assertEqual(self.text(written), text)
 
     def test_other_protocols(self):
         """The messages of an expired stream are deleted for everybody"""
-        path = self.create({**TEXT, "Stream-TTL": "1"}, "a")
+        path = self.create({**TEXT, "Stream-TTL": "5"}, "a")
         events = f"/v1/events?topic={path.removeprefix('/v1/streams/')}&since=earliest"
         self.assertEqual(len(self.fetch("GET", events).json()["events"]), 1)
         until(lambda: not self.fetch("GET", events).json()["events"], 30, "the messages of the expired stream to go")

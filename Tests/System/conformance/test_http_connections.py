@@ -68,7 +68,7 @@ class Connections(NodeTest):
                         self.assertEqual(response["Connection"].lower(), "keep-alive")
                     self.assertEqual(wire.send(data).response().status, 200)
                 else:
-                    self.assertTrue(wire.is_closed(1))
+                    self.assertTrue(wire.is_closed())
         with Wire(self.port) as wire:
             response = wire.send(b"GET /healthz HTTP/1.0\r\n\r\n").response()
             self.assertEqual(response.status, 200, "HTTP/1.0 requests need no Host header")
@@ -186,7 +186,7 @@ class Connections(NodeTest):
             with self.subTest(f"{path} {accept}"), Wire(self.port) as wire:
                 response = wire.send(request("HEAD", path, {"Accept": accept})).response("HEAD")
                 self.assertEqual((response.status, response["Content-Type"]), (200, accept))
-                self.assertTrue(wire.is_closed(1))
+                self.assertTrue(wire.is_closed())
 
     def test_half_close(self):
         """A client that half-closes its connection after its requests still gets all responses"""
@@ -217,7 +217,7 @@ class Connections(NodeTest):
             with self.subTest(data[:80]), Wire(self.port) as wire:
                 wire.send(data).finish_sending()
                 self.assertEqual([wire.response().status for _ in statuses], statuses)
-                self.assertTrue(wire.is_closed(1), "the connection is still open")
+                self.assertTrue(wire.is_closed(), "the connection is still open")
 
     def test_half_close_of_a_waiting_poll(self):
         """Each kind of long-poll is answered when its client closes the sending side, before or during the wait"""
@@ -408,7 +408,7 @@ class Flood(NodeTest):
                     self.assertTrue(response.announces_close)
                     response.body = wire.read_exactly(int(response["Content-Length"]))
                     self.assert_problem(response, 503)
-                    self.assertTrue(wire.is_closed(1))
+                    self.assertTrue(wire.is_closed())
         for wire in wires:
             wire.close()
         until(lambda: fetch(self.port, "GET", "/healthz").status == 200, 5, "the node to accept connections again")

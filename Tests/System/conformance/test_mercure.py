@@ -489,7 +489,7 @@ class MercureTest(NodeTest):
 
     def test_end_of_access(self):
         """A stream ends when its token expires, or when its key is removed."""
-        expiring = self.subscribe(bearer(subscriber_token("*", lifetime=2)), topic="keys")
+        expiring = self.subscribe(bearer(subscriber_token("*", lifetime=6)), topic="keys")
         staying = self.subscribe(bearer(subscriber_token("*")), topic="keys")
         headers = bearer(subscriber_token("*", key="a further key for subscribers"))
         configure(

@@ -93,9 +93,14 @@ class Sessions(MQTTTest):
 
     def test_expires(self):
         """A session ends after its expiry interval [MQTT-3.1.2-23]"""
-        self.client("mayfly", clean=False, session_expiry=1).close()
-        time.sleep(1.3)
-        self.assertEqual(self.client("mayfly", clean=False, session_expiry=1).connack.present, 0)
+
+        def is_gone_after_its_interval():
+            self.client("mayfly", clean=False, session_expiry=1).close()
+            time.sleep(1.3)
+            return not self.client("mayfly", clean=False, session_expiry=1).connack.present
+
+        # The interval begins when the node has stored the disconnect. A busy machine can need more than the spare 0.3 s for that.
+        until(is_gone_after_its_interval, 30, "the session to expire")
 
     def test_missed(self):
         """QoS 1 and 2 messages that a disconnected client missed are delivered after it reconnects, in order and once [MQTT-3.1.2-4 of 3.1.1] [MQTT-4.5.0-1]"""

@@ -2,10 +2,13 @@
 
 import contextlib
 
+import pytest
+
 from harness import adapters
 from harness.oracle.story import Story
 
 
+@pytest.mark.slow
 def test_the_libraries_keep_the_promise_across_splits_and_restores():
     with contextlib.ExitStack() as stack:
         story = Story(1, stack)

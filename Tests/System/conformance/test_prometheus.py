@@ -322,6 +322,7 @@ class Files(unittest.TestCase):
         """Every alert fires when it should, and not otherwise"""
         names = re.findall(r"- alert: (\w+)", RULES.read_text())
         self.assertEqual(set(names), set(ALERTS))
+        (group,) = yaml.safe_load(RULES.read_text())["groups"]
         with tempfile.TemporaryDirectory() as folder:
             cases = [
                 (name, minutes, fires, series)
@@ -330,10 +331,14 @@ class Files(unittest.TestCase):
             ]
             for name, minutes, fires, series in cases + MORE:
                 with self.subTest(name, minutes=minutes, fires=fires):
+                    # promtool would evaluate all other alerts too.
+                    own = [rule for rule in group["rules"] if rule["alert"] == name]
+                    rules = pathlib.Path(folder) / "rules.yaml"
+                    rules.write_text(json.dumps({"groups": [group | {"rules": own}]}))
                     # Only compare which alert fires, not its labels and text.
                     count = f'count(ALERTS{{alertname="{name}",alertstate="firing"}})'
                     tests = {
-                        "rule_files": [str(RULES)],
+                        "rule_files": [str(rules)],
                         "evaluation_interval": "30s",
                         "tests": [
                             {

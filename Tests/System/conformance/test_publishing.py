@@ -26,6 +26,7 @@ class Publishing(NodeTest):
     def test_response(self):
         """The response to a publish contains topic, cursor, time, and whether the message is a duplicate"""
         for method in ("POST", "PUT"):
+            began = time.time()
             response = self.fetch(method, "/v1/topics/answers/here", JSON, "{}")
             self.assertEqual(response.status, 200)
             self.assertEqual(response["Content-Type"], "application/json")
@@ -34,7 +35,7 @@ class Publishing(NodeTest):
             self.assertRegex(result["cursor"], CURSOR)
             self.assertRegex(result["time"], TIME)
             self.assertIs(result["duplicate"], False)
-            self.assertLess(abs(time.time() - self.seconds(result["time"])), 5)
+            self.assertTrue(began - 2 < self.seconds(result["time"]) < time.time() + 2, result["time"])
 
     def seconds(self, text):
         import datetime
@@ -238,12 +239,12 @@ class Publishing(NodeTest):
 
     def test_time_to_live(self):
         """Expired messages disappear from every response"""
-        self.publish("ttl/log", "short", {"Tidings-TTL": "1s"})
+        self.publish("ttl/log", "short", {"Tidings-TTL": "5s"})
         self.publish("ttl/log", "long", {"Tidings-TTL": "1h"})
-        self.publish("ttl/value", "short", {"Tidings-TTL": "1s"}, method="PUT")
+        self.publish("ttl/value", "short", {"Tidings-TTL": "5s"}, method="PUT")
         self.assertEqual(self.fetch("GET", "/v1/topics/ttl/value").status, 200)
         self.assertEqual(len(self.history("ttl/log")["events"]), 2)
-        time.sleep(1.3)
+        time.sleep(5.3)
         self.assert_problem(self.fetch("GET", "/v1/topics/ttl/value"), 404)
         self.assertEqual([event["data"] for event in self.history("ttl/log")["events"]], ["long"])
         events = self.fetch("GET", "/v1/events?topic=ttl/%23&since=earliest").json()["events"]

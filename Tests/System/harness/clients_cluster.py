@@ -7,8 +7,9 @@ import pathlib
 import secrets
 import tempfile
 import unittest
+import zlib
 
-from . import adapters
+from . import adapters, search
 from .access import create_token
 from .certificates import write_self_signed
 from .cluster import Cluster
@@ -35,6 +36,12 @@ def needs(*features):
         return case
 
     return mark
+
+
+def two_of(libraries, case):
+    """Returns the libraries for which .ci/run runs a sampled case. The pair depends on the case's name, and is never two of JavaScript's transports."""
+    first = zlib.crc32(case.encode())
+    return [libraries[(first + step) % len(libraries)] for step in (0, len(libraries) // 2)]
 
 
 class AdaptersTestCase(unittest.TestCase):
@@ -68,10 +75,14 @@ class AdaptersTestCase(unittest.TestCase):
         cls.started.append(library)
 
     def setUp(self):
-        needed = getattr(getattr(self, self._testMethodName), "features", set())
-        self.libraries = {library.name: library for library in self.started if needed <= library.features}
-        if not self.libraries:
+        case = getattr(self, self._testMethodName)
+        needed = getattr(case, "features", set())
+        libraries = [library for library in self.started if needed <= library.features]
+        if not libraries:
             raise adapters.nothing_to_run(f"no library has {' and '.join(sorted(needed))}.")
+        if search.TAKES_SAMPLES and any(mark.name == "sampled" for mark in getattr(case, "pytestmark", [])):
+            libraries = two_of(libraries, self._testMethodName)
+        self.libraries = {library.name: library for library in libraries}
         for library in self.libraries.values():
             library.topic = f"open/{self._testMethodName}/{library.name}"
 

@@ -273,7 +273,7 @@ class Story(contextlib.ExitStack):
         return server
 
     def dump(self):
-        server = self.enter_context(Postgres())
+        server = self.enter_context(Postgres(has_own_identifier=True))
         server.restore(self.primary.dump())
         return server
 

@@ -1,6 +1,7 @@
 """PostgreSQL and PgBouncer, and an application whose transactions publish."""
 
 import contextlib
+import functools
 import json
 import os
 import pathlib
@@ -21,14 +22,28 @@ USER = "postgres" if os.getuid() == 0 else None
 PASSWORD = "very-secret"
 
 
+def new_data_directory():
+    """Returns a tar archive with the folder `data` of a new server."""
+    options = "--no-sync --auth-local=trust --auth-host=scram-sha-256 --username=postgres --no-locale --encoding=UTF8"
+    with tempfile.TemporaryDirectory(prefix="tidings-postgres-") as folder:
+        os.chmod(folder, 0o777)
+        subprocess.check_output([PROGRAMS / "initdb", "--pgdata", "data", *options.split()], user=USER, cwd=folder)
+        return subprocess.check_output(["tar", "--create", "data"], cwd=folder)
+
+
+# initdb costs more than most tests. The copies have the same system identifier, so a node takes them for the same server.
+shared_data_directory = functools.cache(new_data_directory)
+
+
 class Postgres:
     """A server in a temporary folder. The role `shop` owns the database `shop`, and has no special right but to create others."""
 
     program = BINARY  # That of the node that reads it.
 
-    def __init__(self, *settings, standby_of=None, starts=True):
+    def __init__(self, *settings, standby_of=None, starts=True, has_own_identifier=False):
         self.settings, self.primary, self.port = settings, standby_of, free_port()
         self.starts = starts  # Only a standby can do without.
+        self.has_own_identifier = has_own_identifier
 
     def __enter__(self):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-postgres-"))
@@ -48,15 +63,8 @@ class Postgres:
             if self.starts:
                 self.start()
             return self
-        self.run(
-            "initdb",
-            "--no-sync",
-            "--auth-local=trust",
-            "--auth-host=scram-sha-256",
-            "--username=postgres",
-            "--no-locale",
-            "--encoding=UTF8",
-        )
+        archive = new_data_directory() if self.has_own_identifier else shared_data_directory()
+        subprocess.run(["tar", "--extract"], input=archive, user=USER, cwd=self.folder, check=True)
         self.start()
         with psycopg.connect(host=str(self.folder), port=self.port, user="postgres", autocommit=True) as connection:
             connection.execute(f"CREATE ROLE shop LOGIN CREATEDB PASSWORD '{PASSWORD}'")

@@ -5,6 +5,8 @@ import os
 import re
 
 _FRESH_SEED = os.environ.get("TEST_SEARCH_SEED")
+# True in the two runs of .ci/run, which take only a part of a test that is marked as `sampled`.
+TAKES_SAMPLES = os.environ.get("TEST_EXTENT") in ("short", "rest")
 # A machine that is only busy stays far below this many seconds.
 BUSY_MACHINE_LIMIT = 30
 

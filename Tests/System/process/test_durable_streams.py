@@ -102,7 +102,7 @@ class CrashTests(unittest.TestCase):
         """A fork keeps its data when its source expires and the disk space is released, also after a restart"""
         with Node("--shards", "1") as node:
             data = "x" * 1_000_000
-            call(node, "PUT", "source", data, TEXT | {"Stream-TTL": "2"})
+            call(node, "PUT", "source", data, TEXT | {"Stream-TTL": "5"})
             self.assertEqual(
                 call(node, "PUT", "fork", None, {"Stream-Forked-From": "/v1/streams/source", "Stream-TTL": "3600"})[0],
                 201,

@@ -12,12 +12,14 @@ import threading
 import time
 import unittest
 
+import pytest
+
 from harness import search
 from harness.cluster import Cluster
 from harness.node import Node, until
 from harness.subscribers import CommandSubscriber, LongPollSubscriber, SSESubscriber, WebSocketSubscriber
 
-KILLS = 20
+KILLS = 5 if search.TAKES_SAMPLES else 20
 TOPICS = 5  # per publisher
 
 
@@ -123,6 +125,10 @@ class Batching(Publisher):
             self.acknowledged[message["topic"]].append(message["data"])
 
 
+def count_acknowledged(publishers):
+    return sum(len(numbers) for publisher in publishers for numbers in publisher.acknowledged.values())
+
+
 class KillTests(unittest.TestCase):
     def setUp(self):
         self.seed = search.seed()
@@ -130,8 +136,9 @@ class KillTests(unittest.TestCase):
         self.folder = tempfile.TemporaryDirectory(prefix="tidings-test-")
         self.addCleanup(self.folder.cleanup)
 
+    @pytest.mark.sampled
     def test_killed_at_random(self):
-        """A node is killed twenty times while clients publish: every subscriber gets every acknowledged message exactly once, in order per topic"""
+        """A node is killed again and again while clients publish: every subscriber gets every acknowledged message exactly once, in order per topic"""
         with Node(shards=16) as node:
             cursor_file = pathlib.Path(self.folder.name) / "cursor"
             subscribers = [
@@ -158,7 +165,8 @@ class KillTests(unittest.TestCase):
                         # The node may also stay down for a while.
                         time.sleep(self.random.uniform(0.1, 0.5))
                     node.start()
-                time.sleep(0.3)
+                goal = max(1000, count_acknowledged(publishers) + 200)
+                until(lambda: count_acknowledged(publishers) > goal, 60, "enough messages for a meaningful result")
                 for publisher in publishers:
                     publisher.stopped.set()
                 for publisher in publishers:
@@ -172,12 +180,10 @@ class KillTests(unittest.TestCase):
                     publisher.stopped.set()
                 for subscriber in subscribers:
                     subscriber.stop()
-            total = sum(len(numbers) for publisher in publishers for numbers in publisher.acknowledged.values())
             print(
-                f"  seed {self.seed}: {total} acknowledged, "
+                f"  seed {self.seed}: {count_acknowledged(publishers)} acknowledged, "
                 + ", ".join(f"{subscriber.name} connected {subscriber.connections} times" for subscriber in subscribers)
             )
-            self.assertGreater(total, 1000, "too few messages for a meaningful result")
 
     def check(self, subscriber, publishers):
         expected = {topic: numbers for publisher in publishers for topic, numbers in publisher.acknowledged.items()}

@@ -136,7 +136,7 @@ class HistoryTests(unittest.TestCase):
             "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE application_name = 'tidings'"
         )
         add(self.first, "busy", 5)
-        second = self.enterContext(Postgres())
+        second = self.enterContext(Postgres(has_own_identifier=True))
         second.restore(self.first.dump())
         add(second, "calm", 5)
         later = Pages(self.enterContext(NodeJS(self.project)), self.node, second)

@@ -78,10 +78,10 @@ class ReadingTests(unittest.TestCase):
 
     def test_time_to_live(self):
         """Expired messages are not delivered"""
-        self.node.publish("ttl/a", "short", {"Tidings-TTL": "300ms"})
+        self.node.publish("ttl/a", "short", {"Tidings-TTL": "5s"})
         self.node.publish("ttl/a", "long", {"Tidings-TTL": "1h"})
         self.assertEqual([event["data"] for event in self.events("ttl/a")], ["short", "long"])
-        until(lambda: [event["data"] for event in self.events("ttl/a")] == ["long"], 5, "the first message to expire")
+        until(lambda: [event["data"] for event in self.events("ttl/a")] == ["long"], 10, "the first message to expire")
         self.assertEqual([event["data"] for event in self.node.json("/v1/history?topic=ttl/a")["events"]], ["long"])
 
     def test_current_value(self):

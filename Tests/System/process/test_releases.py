@@ -19,7 +19,7 @@ def fresh_sample(tmp_path_factory):
 @pytest.mark.parametrize(
     ("version", "start"),
     [
-        (version, start)
+        pytest.param(version, start, marks=[pytest.mark.slow] * (version == "fresh"))
         for version in [*sorted({*releases.released_versions(), *releases.kept_versions()}), "fresh"]
         for start in releases.STARTS
     ],

@@ -1,6 +1,7 @@
 """Rules that keep the system tests reliable on a busy machine. Tests/README.md explains them."""
 
 import ast
+import functools
 import pathlib
 import re
 
@@ -8,6 +9,7 @@ SYSTEM = pathlib.Path(__file__).resolve().parents[1]
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
 
+@functools.cache
 def files():
     return {str(path.relative_to(SYSTEM)): ast.parse(path.read_text()) for path in sorted(SYSTEM.glob("*/test_*.py"))}
 

@@ -132,6 +132,7 @@ def test_a_restore_adds_and_keeps_rules(tmp_path):
             assert set(consume(node, "reader", "%23", has_gap=True)) == set(topics)
 
 
+@pytest.mark.slow
 def test_the_cursor_of_the_most_shards_passes_nginx():
     node = Node("--shards", "1024", "--durability", "memory")
     node.mqtt = free_port()

@@ -12,9 +12,11 @@ def sim(*words):
     return subprocess.run([LAB, "sim", *words], capture_output=True, text=True)
 
 
+@pytest.mark.sampled
 def test_the_same_seed_gives_the_same_run_in_every_process():
     seed = search.seed(6)
-    traces = {sim("--seed", str(seed), "--duration", "10s").stdout.splitlines()[-1] for _ in range(2)}
+    splits = ["--splits", "off"] if search.TAKES_SAMPLES else []
+    traces = {sim("--seed", str(seed), "--duration", "10s", *splits).stdout.splitlines()[-1] for _ in range(2)}
     assert len(traces) == 1, f"seed {seed}: {traces}"
     assert traces.pop().startswith("trace ")
 

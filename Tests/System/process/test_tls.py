@@ -143,12 +143,12 @@ class TLSTest(unittest.TestCase):
                 connection.sendall(
                     b"GET /v1/events?topic=big HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n"
                 )
-                received = connection.recv(65536)
+                received = bytearray(connection.recv(65536))
                 messages = [f"{number} " + "x" * 50_000 for number in range(200)]
                 for message in messages:
                     node.publish("big", message)
                 node.publish("big", "end")
-                while b"\ndata: end" not in received:
+                while b"\ndata: end" not in received[-70_000:]:
                     part = connection.recv(65536)
                     self.assertTrue(part, "the node closed the connection")
                     received += part

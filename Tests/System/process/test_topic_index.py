@@ -161,6 +161,7 @@ def test_intact(site):
         assert sum(file.stat().st_size for file in site.index_files) <= node.metric("tidings_journal_bytes") / 10
 
 
+@pytest.mark.sampled
 @pytest.mark.parametrize("name", DAMAGES)
 def test_damaged(site, name):
     """An index that is damaged while the node runs omits no message, and is built again"""

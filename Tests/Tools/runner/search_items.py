@@ -65,7 +65,7 @@ def system_items():
     """One item for each file with tests that conftest.py marks as `searched`. It only reads the files, so it needs no package."""
     for path in sorted(ROOT.glob("Tests/System/*/test_*.py")):
         text, file = path.read_text(), path.relative_to(ROOT)
-        marks = re.findall(r"(?m)^(?: *@|.*(?:pytestmark|marks) ?= ?\[?)pytest\.mark\.(slow|alone)\b", text)
+        marks = re.findall(r"(?m)^(?: *@|.*(?:pytestmark|marks) ?= ?\[?)pytest\.mark\.(slow|alone|sampled)\b", text)
         if marks or is_imported_by(path):
             is_timed = "alone" in marks or "time_limit(" in text
             yield Item(f"{path.parent.name}/{path.name}", f"{PYTEST} -m searched {file}", SYSTEM, is_timed=is_timed)
