@@ -1,5 +1,8 @@
 """What only the Swift library has. test_clients.py has the cases that all libraries share."""
 
+import contextlib
+import http.server
+import socket
 import threading
 
 import pytest
@@ -26,6 +29,42 @@ def test_cancellation():
         for each in (subscription, *others):
             each.call("unsubscribe")
         until(lambda: not balancer.reading, PATIENCE, "the streams to end")
+
+
+def test_cancellation_while_connections_break():
+    """Calls that are cancelled just when their reused connections close do not block the program"""
+    waiting, count = [], 12
+
+    class Server(http.server.BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_POST(self):
+            if b"unanswered" in self.rfile.read(int(self.headers["Content-Length"])):
+                waiting.append(self.connection)
+            else:
+                self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+
+    def call_many(client, user):
+        return [swift.send("removeFromRoom", client=client.name, user=user, topic="a") for _ in range(count)]
+
+    def close(connections):
+        for connection in connections:
+            with contextlib.suppress(OSError):  # The client may have been faster.
+                connection.shutdown(socket.SHUT_RDWR)
+
+    with Library("swift", adapters.build("swift")["swift"]) as swift:
+        for _ in range(10):
+            with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Server)) as server:
+                waiting.clear()
+                client = swift.connect(server.url)
+                for call in call_many(client, "answered"):
+                    call.exception(PATIENCE)
+                call_many(client, "unanswered")
+                until(lambda: len(waiting) >= count, PATIENCE, "all requests to arrive")
+                close(waiting[: count // 2])
+                cancelled = swift.send("reset")
+                close(waiting[count // 2 :])
+                cancelled.result(PATIENCE)
 
 
 def test_remove():

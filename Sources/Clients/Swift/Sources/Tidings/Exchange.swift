@@ -58,7 +58,9 @@ final class Exchange: Sendable {
   init(_ request: URLRequest, watch: PathWatch, lease: Sessions.Lease = Sessions.delegate.shared) {
     let task = lease.session.dataTask(with: request)
     let (parts, continuation) = AsyncThrowingStream.makeStream(of: Part.self)
-    continuation.onTermination = { if case .cancelled = $0 { task.cancel() } }
+    // This runs under the lock of the cancelled Swift task. On Linux, `cancel` waits for the session's queue, which may
+    // be waiting for that lock to report a broken connection.
+    continuation.onTermination = { if case .cancelled = $0 { Task { task.cancel() } } }
     self.parts = parts
     self.task = task
     self.lease = lease
