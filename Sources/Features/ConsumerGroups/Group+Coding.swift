@@ -50,7 +50,7 @@ public struct GroupRequest: FeatureValue {
 
   public var effect: FeatureEffect {
     switch operation {
-    case .release, .countFailure, .changeLeases, .dismiss, .delivered, .fetch: .reads
+    case .release, .countFailure, .changeLeases, .dismiss, .delivered, .fetch, .reject: .reads
     case .join, .claim, .extendExpiry, .reset, .reopen, .create: .writes
     case .leave, .acknowledge, .finish, .delete: .releases
     }
@@ -154,6 +154,7 @@ extension GroupOperation: Coded {
     .claim(session: 0, []),
     .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero), .countFailure([]), .reopen(.zero),
     .create(after: .zero), .changeLeases([], .blank), .dismiss(worker: ""), .delivered([]), .fetch(.zero),
+    .reject(.zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -168,7 +169,7 @@ extension GroupOperation: Coded {
     case .finish(let offsets): c.kind(6, .finish(c.offsets(offsets)))
     case .delete: c.kind(7, .delete)
     case .reset(let offset): c.kind(8, .reset(c.value(offset)))
-    case .countFailure(let offsets): c.kind(9, .countFailure(c.offsets(offsets)))
+    case .countFailure(let jobs): c.kind(9, .countFailure(c.list(jobs, atMost: GroupLimits.offsets)))
     case .reopen(let offset): c.kind(10, .reopen(c.value(offset)))
     case .create(let offset): c.kind(11, .create(after: c.value(offset)))
     case .changeLeases(let jobs, let change):
@@ -176,6 +177,7 @@ extension GroupOperation: Coded {
     case .dismiss(let worker): c.kind(13, .dismiss(worker: c.workerID(worker)))
     case .delivered(let offsets): c.kind(14, .delivered(c.offsets(offsets)))
     case .fetch(let offset): c.kind(15, .fetch(c.value(offset)))
+    case .reject(let offset): c.kind(16, .reject(c.value(offset)))
     }
   }
 }

@@ -218,19 +218,20 @@ struct GroupAssignments {
     for offset in offsets where jobs[offset]?.edge == edge { jobs.update(offset) { $0.forgetCopy() } }
   }
 
-  /// Ends attempts whose leases have ended at the edge. Returns whether the group has begun and not finished one of the
-  /// jobs.
-  ///
-  /// Without an edge, a client is about to move the jobs to the dead-letter queue. Their attempts go on until then, so
-  /// that they are not delivered again meanwhile.
-  @discardableResult mutating func countFailure(of offsets: [Offset], from edge: EdgeIdentity?, at now: Instant) -> Bool
-  {
-    for offset in offsets {
-      guard let job = jobs[offset] else { continue }
-      let hasFailed = edge == nil ? job.isInAttempt : job.edge == edge && jobs.update(offset) { $0.abandon(at: now) }
-      if hasFailed { overtaking.countFailure(of: job.publisher) }
+  /// Ends attempts whose leases have ended at the edge.
+  mutating func countFailure(of failed: [JobAttempt], from edge: EdgeIdentity, at now: Instant) {
+    for name in failed {
+      guard let job = jobs[name.offset], job.edge == edge, job.attempt == name.attempt else { continue }
+      if jobs.update(job.offset, { $0.abandon(at: now) }) { overtaking.countFailure(of: job.publisher) }
     }
-    return offsets.contains { jobs[$0] != nil }
+  }
+
+  /// A client is about to move the job to the dead-letter queue. Its attempt goes on until then, so that it is not
+  /// delivered again meanwhile. Returns whether the group has begun and not finished the job.
+  @discardableResult mutating func reject(_ offset: Offset) -> Bool {
+    guard let job = jobs[offset] else { return false }
+    if job.isInAttempt { overtaking.countFailure(of: job.publisher) }
+    return true
   }
 
   /// Extends or ends the attempts of a worker. The verdict names the edges that have the jobs.

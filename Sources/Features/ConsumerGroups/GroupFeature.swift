@@ -78,7 +78,8 @@ public final class GroupFeature: ShardFeature {
     let name = request.group
     shard.observeTurns(true)
     switch (request.operation, requester.identity) {
-    case (.join, nil), (.leave, nil), (.release, nil), (.claim, nil), (.delivered, nil), (.fetch, nil):
+    case (.join, nil), (.leave, nil), (.release, nil), (.claim, nil), (.delivered, nil), (.fetch, nil),
+      (.countFailure, nil):
       answer(requester, .notAttached, shard)
     case (.join(let membership), let edge?): join(name, membership, at: edge, requester, shard)
     case (.leave(let isPermanent), let edge?): leave(name, at: edge, isPermanent: isPermanent, requester, shard)
@@ -95,11 +96,15 @@ public final class GroupFeature: ShardFeature {
       if let index = groups.index(of: name) { groups[index].assignments.forgetCopies(of: offsets, at: edge) }
       answer(requester, nil, shard)
     case (.fetch(let offset), .some): fetch(offset, of: name, requester, shard)
-    case (.countFailure(let offsets), let edge):
-      let hasCounted =
-        groups.index(of: name).map { groups[$0].assignments.countFailure(of: offsets, from: edge, at: shard.now) }
-        ?? false
-      guard !hasCounted, edge == nil else { return answer(requester, nil, shard) }
+    case (.countFailure(let jobs), let edge?):
+      if let index = groups.index(of: name) {
+        groups[index].assignments.countFailure(of: jobs, from: edge, at: shard.now)
+      }
+      answer(requester, nil, shard)
+    case (.reject(let offset), _):
+      if let index = groups.index(of: name), groups[index].assignments.reject(offset) {
+        return answer(requester, nil, shard)
+      }
       // A new leader knows which messages the workers have only when their edges have reported.
       answer(requester, shard.isSettled ? .notInProgress : .electing, shard)
     case (.reopen(let offset), _):

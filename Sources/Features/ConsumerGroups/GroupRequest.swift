@@ -6,13 +6,14 @@ public import Core
 ///  edge ── join(members) ───────────▶ leader     ◀── push: messages that are now assigned to this edge
 ///       ── acknowledge(offsets) ────▶ log        the messages are permanently done
 ///       ── release(offsets) ────────▶            the messages are assigned to other members
-///       ── countFailure(offsets) ───▶            these deliveries to workers have failed; the next push says how often
+///       ── countFailure(jobs) ──────▶            these deliveries to workers have failed; the next push says how often
 ///       ── delivered(offsets) ──────▶            workers have these messages, and the edge keeps no copy
 ///       ── fetch(offset) ───────────▶            the answer has the message, for the dead-letter queue
 ///       ── claim(session, offsets) ─▶            a session will deliver these messages, unless another member has received them
 ///       ── extendExpiry(seconds) ───▶ log        a session in the group outlives its connections
 ///       ── leave ───────────────────▶            the group keeps its progress, but ends if the last member left permanently
 ///   any edge ── finish(offsets) ────▶ log        a worker acknowledges; the edge that has the messages gets a push
+///            ── reject(offset) ─────▶            a worker is about to move this job to the dead-letter queue
 ///            ── delete ─────────────▶ log        the group ends, unless it has members
 ///            ── reset(offset) ──────▶ log        the group continues after the offset, unless it has members
 ///            ── reopen(offset) ─────▶ log        a message that was done is assigned again
@@ -26,6 +27,7 @@ public enum GroupOperation: Sendable {
   /// if the last member will not return. A group that all members have left permanently is removed.
   case leave(isPermanent: Bool)
   case acknowledge([Offset])
+  /// It can arrive twice. So the edge accepts none of these messages until it has the answer.
   case release([Offset])
   /// A stored session has these QoS 2 messages in flight and is about to send them to its client. Fails with
   /// `claimedByOther` if another member has received one of them since.
@@ -39,10 +41,7 @@ public enum GroupOperation: Sendable {
   case reset(Offset)
   /// Counts a failed delivery. The edge sends it before releasing the messages. The counts are only in the leader's
   /// memory, so a new leader knows only those of the running jobs.
-  ///
-  /// The edge also sends it before dead-lettering a message for a worker. It then fails with `notInProgress` unless the
-  /// message was delivered and is not done.
-  case countFailure([Offset])
+  case countFailure([JobAttempt])
   case reopen(Offset)
   case create(after: Offset)
   /// The answer names the jobs whose attempts are over. The other leases change.
@@ -50,6 +49,8 @@ public enum GroupOperation: Sendable {
   case dismiss(worker: String)
   case delivered([Offset])
   case fetch(Offset)
+  /// Fails with `notInProgress` unless the message was delivered and is not done.
+  case reject(Offset)
 }
 
 /// One delivery of a message. A request about an earlier delivery must not affect a later one.

@@ -75,7 +75,7 @@ extension GroupService {
     let delivered = next { [self] (_: Void, client) in failures.read(position, of: topic, for: client, then: found) }
     let exists = next { [self] (_: Void, client) in
       ask(about: name, client, then: delivered) { shard, map in
-        topic.bytes.withUnsafeBytes(map.shard(of:)) == shard ? .countFailure([position.offset]) : nil
+        topic.bytes.withUnsafeBytes(map.shard(of:)) == shard ? .reject(position.offset) : nil
       }
     }
     ask(about: name, client, then: exists) { _, _ in .finish([]) }

@@ -55,7 +55,9 @@ public final class SharedGroup {
     var delivered: [Offset] = []
     var released: [Offset] = []
     /// Those of them that a worker had.
-    var failed: [Offset] = []
+    var failed: [JobAttempt] = []
+    /// The releases that were sent and have no answer yet.
+    var releasing: [[Offset]] = []
     /// The extensions for jobs that workers keep although this edge stops.
     var handedOver: [GroupOperation] = []
     /// The number of unanswered requests.
@@ -181,6 +183,9 @@ public final class SharedGroup {
     if let gap { gaps.append((shard, gap)) }
     let repeats = Dictionary(repeats.map { ($0.job.offset, $0) }) { first, _ in first }
     let queued = Set((queue + lastAttempts).lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
+    // A release that the leader has not answered may still arrive, or arrive again. It then takes back the new
+    // assignment too. The answer to a release comes before any assignment that the release has caused.
+    let returning = Set(memberships[shardIndex].released + memberships[shardIndex].releasing.joined())
     for piece in pieces {
       var start = 0
       piece.withUnsafeBytes { memory in
@@ -188,7 +193,7 @@ public final class SharedGroup {
           // After a lost contact, a leader assigns messages again that are still here. No client must receive them
           // twice.
           if memberships[shardIndex].held[record.offset] == nil, !queued.contains(record.offset),
-            leases[map.position(shard, record.offset)] == nil
+            leases[map.position(shard, record.offset)] == nil, !returning.contains(record.offset)
           {
             let whole = piece.slice(start..<start + record.length)
             queue.append(
@@ -281,6 +286,7 @@ public final class SharedGroup {
     var added = memberships[index]
     added.shard = child
     added.pendingRequests = 0
+    added.releasing = []
     added.held = added.held.filter { $0.value.shard(in: newMap) == child }
     for offset in added.held.keys { memberships[index].held[offset] = nil }
     memberships.append(added)
@@ -328,7 +334,9 @@ public final class SharedGroup {
     }
     operations += exchange(&membership.handedOver, with: [])
     operations += parts(of: exchange(&membership.delivered, with: [])).map { .delivered($0) }
-    operations += parts(of: exchange(&membership.released, with: [])).map { .release($0) }
+    let releases = parts(of: exchange(&membership.released, with: []))
+    membership.releasing += releases
+    operations += releases.map { .release($0) }
     if members == 0, membership.reported?.members != 0 {
       membership.reported = (0, 0)
       membership.isJoined = false
@@ -349,9 +357,9 @@ public final class SharedGroup {
       leases: running.map { $0.value.report(of: $0.key.offset, at: now) })
   }
 
-  private func parts(of offsets: [Offset]) -> [[Offset]] {
-    stride(from: 0, to: offsets.count, by: GroupLimits.offsets).map {
-      Array(offsets[$0..<min(offsets.count, $0 + GroupLimits.offsets)])
+  private func parts<Item>(of items: [Item]) -> [[Item]] {
+    stride(from: 0, to: items.count, by: GroupLimits.offsets).map {
+      Array(items[$0..<min(items.count, $0 + GroupLimits.offsets)])
     }
   }
 
@@ -359,7 +367,7 @@ public final class SharedGroup {
   func handleReply(_ operation: GroupOperation, _ shardIndex: Int, _ refusal: ShardError?) -> Answer {
     switch operation {
     // The next request to join replaces them.
-    case .join where refusal == .split, .release where refusal == .split, .delivered where refusal == .split: break
+    case .join where refusal == .split, .delivered where refusal == .split: break
     case .join(let membership):
       guard membership.members > 0 else { break }
       guard refusal == nil else {
@@ -371,7 +379,12 @@ public final class SharedGroup {
     case .acknowledge(let offsets):
       // There was no leader for a long time. The acknowledgement is repeated until a leader receives it.
       if refusal != nil { memberships[shardIndex].acknowledged += offsets }
-    case .release(let offsets): if refusal != nil { memberships[shardIndex].released += offsets }
+    case .release(let offsets):
+      if let index = memberships[shardIndex].releasing.firstIndex(of: offsets) {
+        memberships[shardIndex].releasing.remove(at: index)
+      }
+      if refusal != nil, refusal != .split { memberships[shardIndex].released += offsets }
+    case .countFailure(let jobs): if refusal != nil { memberships[shardIndex].failed += jobs }
     case .delivered(let offsets): if refusal != nil { memberships[shardIndex].delivered += offsets }
     case .extendExpiry(let seconds):
       guard refusal == nil else {
@@ -380,7 +393,7 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset, .countFailure, .reopen, .create, .changeLeases, .dismiss, .fetch: break
+    case .claim, .finish, .delete, .reset, .reject, .reopen, .create, .changeLeases, .dismiss, .fetch: break
     case .leave: if refusal != nil { memberships[shardIndex].reported = nil }
     }
     return .nothing

@@ -150,7 +150,7 @@ extension GroupService {
     // A client must not be able to fill the dead-letter queue with jobs that it has only named.
     case .abandoned where lease.state != .claimed:
       // The last attempt counts too, because it tells the leader whose messages fail.
-      group.memberships[lease.shardIndex].failed.append(position.offset)
+      group.memberships[lease.shardIndex].failed.append(JobAttempt(position.offset, lease.attempt))
       if wasLastAttempt { return giveUp(position, of: group, reason: "No worker has acknowledged it in time.") }
       group.memberships[lease.shardIndex].released.append(position.offset)
     case .retried(let reason) where wasLastAttempt: return giveUp(position, of: group, reason: reason)

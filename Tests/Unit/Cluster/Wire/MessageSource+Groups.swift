@@ -17,9 +17,10 @@ extension MessageSource {
       .leave(isPermanent: random.below(2) == 0), .acknowledge(offsets),
       .release(offsets), .claim(session: random.next(), offsets),
       .extendExpiry(seconds: UInt32(random.below(1000))),
-      .countFailure(offsets), .reopen(offset()), .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
+      .countFailure(jobs), .reopen(offset()), .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
       .create(after: offset()), .dismiss(worker: "w-1"), .changeLeases(jobs, .extend(.seconds(30))),
       .changeLeases(jobs, .retry(after: .milliseconds(1500), reason: "busy")), .delivered(offsets), .fetch(offset()),
+      .reject(offset()),
     ]
   }
 

@@ -201,7 +201,7 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
   func rejected() {
     leader.join(1)
     #expect(leader.assign(upTo: 1) == [1: [1]])
-    leader.assignments.countFailure(of: [Offset(1)], from: nil, at: leader.now)
+    leader.assignments.reject(Offset(1))
     leader.attach(1)
     #expect(leader.join(1, leases: [lease(1, attempt: 1)]).lost == [])
   }

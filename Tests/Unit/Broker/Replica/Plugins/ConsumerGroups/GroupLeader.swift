@@ -55,7 +55,8 @@ final class GroupLeader {
 
   /// The lease ends at the edge.
   func abandon(_ offset: UInt64, at edge: UInt64) {
-    assignments.countFailure(of: [Offset(offset)], from: EdgeIdentity(edge), at: now)
+    let job = JobAttempt(Offset(offset), assignments.jobs[Offset(offset)]?.attempt ?? 1)
+    assignments.countFailure(of: [job], from: EdgeIdentity(edge), at: now)
     release([offset], from: edge)
   }
 

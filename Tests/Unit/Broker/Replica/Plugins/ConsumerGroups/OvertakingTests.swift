@@ -25,7 +25,7 @@ import Testing
     var result = (order: [UInt64](), mostRanges: 0)
     while let offset = leader.assign(upTo: end)[1]?.first, let publisher = leader.publisher(offset) {
       result.order.append(publisher)
-      if publisher == eve { leader.assignments.countFailure(of: [Offset(offset)], from: nil, at: .zero) }
+      if publisher == eve { leader.assignments.reject(Offset(offset)) }
       leader.acknowledge([offset])
       leader.write()
       result.mostRanges = max(result.mostRanges, leader.progress.doneRanges.count)

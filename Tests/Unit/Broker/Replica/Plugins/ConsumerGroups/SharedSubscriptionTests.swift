@@ -195,7 +195,7 @@ extension Harness {
     harness.settleTurns()
     let given = harness.removeAssigned()
     let failed = given[..<2].map { Offset($0.offset) }
-    harness.share(.countFailure(failed))
+    harness.share(.countFailure(failed.map { JobAttempt($0, 1) }))
     harness.share(.release(failed))
     _ = harness.acknowledge(Array(given[2...]))
     harness.settleTurns()
@@ -211,12 +211,11 @@ extension Harness {
     harness.settleTurns()
     let job = JobAttempt(Offset(try #require(harness.removeAssigned().first).offset), 1)
     for _ in 0..<2 {
-      harness.share(.countFailure([job.offset]))
+      harness.share(.countFailure([job]))
       harness.share(.release([job.offset]))
       harness.settleTurns()
     }
-    let attempts = harness.replies.flatMap(\.repeats).map(\.job.attempt)
-    withKnownIssue("The request names no attempt") { #expect(attempts == [2, 2]) }
+    #expect(harness.replies.flatMap(\.repeats).map(\.job.attempt) == [2, 2])
   }
 
   @Test("The jobs that workers name at a new leader stay within their owner's quota, apart from 256 in each group")

@@ -114,12 +114,12 @@ import Testing
     shard.repliesToGroups = false
     harness.advance(by: .seconds(4))
     let unanswered = shard.drainGroupRequests()
-    withKnownIssue("The repeated release takes the second attempt back") { #expect(assignAgain() == []) }
+    #expect(assignAgain() == [])
     shard.repliesToGroups = true
     for request in unanswered { shard.answerGroup(request.ticket, .noQuorum) }
     harness.advance(by: .seconds(2))
     #expect(reports() == ["release [1]"])
-    withKnownIssue("The edge still has the lease of the second attempt") { #expect(assignAgain() == ["job1"]) }
+    #expect(assignAgain() == ["job1"])
   }
 
   @Test(
