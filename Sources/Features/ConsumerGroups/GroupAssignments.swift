@@ -240,7 +240,8 @@ struct GroupAssignments {
     for name in named {
       inherit(name, context)
       guard let job = jobs[name.offset], job.isInAttempt, job.attempt == name.attempt else {
-        verdict.lost.append(LostJob(name, jobs[name.offset] == nil ? .notInProgress : .attemptOver))
+        // Both halves of a split are asked, and `attemptOver` overrules the other half. So it must be certain.
+        verdict.lost.append(LostJob(name, jobs[name.offset]?.wasAtEdge == true ? .attemptOver : .notInProgress))
         continue
       }
       jobs.update(job.offset) { $0.change(change, at: context.now) }

@@ -54,6 +54,8 @@ struct GroupJob {
   private(set) var wasReassigned = false
   /// A worker has reported the last failure itself, so the job has not crashed that worker.
   private(set) var wasRetried = false
+  /// False while only a worker has named the job. After a split, the message may then belong to the other half.
+  private(set) var wasAtEdge = false
 
   /// A job that a scan has found.
   init(_ offset: Offset, rangeStart: Offset? = nil) {
@@ -105,6 +107,7 @@ struct GroupJob {
     precondition(isDue, "the job is assigned, or its time has not come")
     if isInAttempt { countFailure(isReported: false) }
     state = .running(edge, keptUntil: nil)
+    wasAtEdge = true
     self.bytes = bytes
     self.publisher = publisher
   }
@@ -147,6 +150,7 @@ struct GroupJob {
     case .delayed(let retryAt): state = .returning(edge, retryAt: retryAt)
     case .running, .returning: preconditionFailure("an edge has the job")
     }
+    wasAtEdge = true
   }
 
   /// A worker at this edge is running this attempt, whichever edge had the job.
@@ -163,6 +167,7 @@ struct GroupJob {
       }
     state = .running(edge, keptUntil: keptUntil ?? earlier)
     self.attempt = attempt
+    wasAtEdge = true
   }
 
   mutating func forgetCopy() { bytes = 0 }

@@ -86,8 +86,7 @@ struct FeatureSplitScenarios {
       try cluster.split(to: 2)
       try cluster.wait(.seconds(3))
       #expect(try status(of: "extend", attempt: 1) == 409)
-      let running = try status(of: "extend", attempt: 2)
-      withKnownIssue("The half without the job believes the first request") { #expect(running == 204) }
+      #expect(try status(of: "extend", attempt: 2) == 204)
     }
   }
 
