@@ -41,10 +41,10 @@ public enum GroupDelivery {
 }
 
 public enum GroupEvent {
-  /// From now on, a member will receive each published message. Only for `waitingMembers`, like `full`.
+  /// From now on, a member will receive each published message. Only for `waitingMembers`, like `refused`.
   case live
-  /// A shard accepts no more groups of this owner. The member must leave.
-  case full
+  /// A shard is overloaded, or accepts no more groups of this owner. The member must leave.
+  case refused(ShardError)
   /// Messages have expired before a member has received them. Only one member is told.
   case gap(ReadGap, ShardID)
 }
@@ -375,7 +375,7 @@ public final class GroupService: AttachedService {
     switch group.handleReply(request.operation, request.shardIndex, refusal) {
     case .nothing: break
     case .live: notifyWaitingMembers(of: group, .live)
-    case .full: notifyWaitingMembers(of: group, .full)
+    case .refused(let refusal): notifyWaitingMembers(of: group, .refused(refusal))
     }
     if refusal == nil { schedule(group) }
   }

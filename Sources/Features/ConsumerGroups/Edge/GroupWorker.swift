@@ -212,7 +212,7 @@ public final class GroupWorker: GroupMember {
       hasStarted = true
       handler?(.started, client)
       for event in exchange(&losses, with: []) { handler?(event, client) }
-    case .full: end(with: .refused(Problem(ofGroup: .quotaExceeded)))
+    case .refused(let refusal): end(with: .refused(Problem(ofGroup: refusal)))
     case .gap(let gap, let shard):
       func cursor(_ offset: Offset) -> String {
         Cursor(cluster: service.edge.settings.cluster, positions: [Position(shard, offset)]).description

@@ -74,8 +74,8 @@ public final class SharedGroup {
     case nothing
     /// From now on, a member will receive each published message.
     case live
-    /// The shard accepts no more groups of this owner.
-    case full
+    /// The shard is overloaded, or accepts no more groups of this owner.
+    case refused(ShardError)
   }
 
   /// After this many rounds of maintenance, messages that no member has accepted are released.
@@ -370,9 +370,9 @@ public final class SharedGroup {
     case .join where refusal == .split, .delivered where refusal == .split: break
     case .join(let membership):
       guard membership.members > 0 else { break }
-      guard refusal == nil else {
+      if let refusal {
         memberships[shardIndex].isRefused = true
-        return refusal == .quotaExceeded || refusal == .overloaded ? .full : .nothing
+        return refusal == .quotaExceeded || refusal == .overloaded ? .refused(refusal) : .nothing
       }
       memberships[shardIndex].isJoined = !members.isEmpty
       return isLive ? .live : .nothing

@@ -61,7 +61,7 @@ final class MQTTGroupMember: GroupMember {
     switch event {
     case .gap(let gap, let shard): session.sendMQTTGap(gap, of: shard, for: group.name.filter, client)
     case .live: Self.stopWaiting(session, for: group, client)
-    case .full:
+    case .refused:
       guard let filter = session.sharedSubscriptions[group]?.filter else { return }
       for index in session.pending.subscribes.indices
       where session.pending.subscribes[index].groups.contains(ObjectIdentifier(group)) {

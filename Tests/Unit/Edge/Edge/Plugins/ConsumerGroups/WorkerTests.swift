@@ -272,7 +272,6 @@ import Testing
     shard.refusal = .quotaExceeded
     #expect(try fixture.status(request(Self.path, bearer)) == 403)
     shard.refusal = .overloaded
-    let status = try fixture.status(request(Self.path, bearer))
-    withKnownIssue("An overload is reported as a quota") { #expect(status == 503) }
+    #expect(try fixture.status(request(Self.path, bearer)) == 503)
   }
 }
