@@ -339,6 +339,8 @@ public final class EdgeLoop: EdgeState {
     let topic = shards.removeTopic(ofRefused: ticket)
     // Only the protocol knows what the refusal of a feature means.
     if case .feature = error, error != .keysFull { return }
+    // The cause is the refusal of the message before it. A library has set `ifStored`, and sends this one again.
+    if error == .predecessorMissing { return }
     connection(of: ticket)?.recorded(Problem(error), topic: topic ?? Bytes())
   }
 

@@ -63,9 +63,7 @@ struct RefusalTests {
     let fixture = try AccessFixture()
     fixture.harness.shard(of: "orders/1").refusal = .predecessorMissing
     #expect(try fixture.status(post("/v1/topics/orders/1", "1", fixture.bearer("writer"))) == 424)
-    withKnownIssue("The log names 'ifStored', which the libraries set") {
-      #expect(Self.recorded(fixture.harness) == [])
-    }
+    #expect(Self.recorded(fixture.harness) == [])
   }
 
   @Test("Administrators learn who could not sign in and why, while a guesser gets one answer for all names")
