@@ -87,6 +87,8 @@ struct GroupAssignments {
   /// At this number of unfinished jobs, the group begins no new one. `GroupMemory` lowers it for an owner that has
   /// used up its quota.
   var jobLimit = GroupLimits.unfinished
+  /// The further jobs that `hasRoomAhead` allows. `GroupMemory` lowers this number too.
+  var outOfOrderLimit = GroupLimits.outOfOrder
 
   /// For a leader that does not know any edge yet.
   init(after cursor: Offset = .zero) { scanned = cursor }
@@ -106,8 +108,11 @@ struct GroupAssignments {
 
   /// Whether a message may be begun or finished before the scan for new jobs has reached it. Each such message can add
   /// a done range.
-  func hasRoomAhead(_ progress: GroupProgress?) -> Bool {
-    max(jobs.count, progress?.doneRanges.count ?? 0) + doneAhead.count < jobLimit + GroupLimits.outOfOrder
+  func hasRoomAhead(_ progress: GroupProgress?) -> Bool { jobsInQuota(progress) < jobLimit + outOfOrderLimit }
+
+  /// What `GroupMemory` counts. A new leader has the done ranges before it has found the jobs between them.
+  func jobsInQuota(_ progress: GroupProgress?) -> Int {
+    max(jobs.count, progress?.doneRanges.count ?? 0) + doneAhead.count
   }
 
   // MARK: Edges

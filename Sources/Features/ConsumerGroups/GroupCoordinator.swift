@@ -68,10 +68,12 @@ struct GroupCoordinator {
   private var byName: [GroupName: Int] = [:]
   private var lastEntry: UInt64 = 0
   /// The done ranges of the groups without an entry, which use their owners' memory too.
-  private var rangesWithoutEntry: [(owner: Owner, count: Int)] = []
+  private var rangesWithoutEntry: [(group: GroupName, owner: Owner, count: Int)] = []
   /// Since when the groups without members have been empty. For lookups only.
   private var emptySince: [GroupName: Instant] = [:]
   private var memory = GroupMemory(.largest)
+  /// Whether this leader has counted `memory`. Its first turn begins only when it is settled.
+  private var hasCountedMemory = false
   /// Each turn starts after the group that was served last, so that all groups get a fair part of the memory and links.
   var lastServed = -1
 
@@ -89,6 +91,7 @@ struct GroupCoordinator {
   mutating func end() -> [Entry] {
     byName.removeAll()
     emptySince.removeAll()
+    hasCountedMemory = false
     return exchange(&entries, with: [])
   }
 
@@ -97,6 +100,7 @@ struct GroupCoordinator {
   mutating func entry(_ group: GroupName) -> Int {
     if let index = byName[group] { return index }
     lastEntry += 1
+    rangesWithoutEntry.removeAll { $0.group == group }
     entries.append(Entry(group: group, number: lastEntry, owner: Owner(of: group.name)))
     byName[group] = entries.count - 1
     return entries.count - 1
@@ -135,7 +139,7 @@ struct GroupCoordinator {
   /// Call this regularly with all groups in the state.
   mutating func countRangesWithoutEntry(of groups: [GroupProgress]) {
     rangesWithoutEntry = groups.filter { !$0.doneRanges.isEmpty && byName[$0.group] == nil }.map {
-      ($0.quotaOwner, $0.doneRanges.count)
+      ($0.group, $0.quotaOwner, $0.doneRanges.count)
     }
     wake()
   }
@@ -144,22 +148,20 @@ struct GroupCoordinator {
   mutating func beginTurn(with limit: ShardMemory, _ table: GroupTable, at now: Instant, committed: Offset) -> [Int] {
     let stored = entries.indices.map { table[entries[$0].group] }
     let before = exchange(&memory, with: GroupMemory(limit))
-    for (owner, count) in rangesWithoutEntry { memory.add(jobs: count, for: owner) }
+    hasCountedMemory = true
+    for (_, owner, count) in rangesWithoutEntry { memory.add(jobs: count, for: owner) }
     var jobCounts = [Int](repeating: 0, count: entries.count)
     for index in entries.indices {
       let owner = entries[index].owner
       if let progress = stored[index] {
         entries[index].scheduler.beginTurn(at: now, progress, committed: committed)
         if before.isNearlyFull(for: owner) { entries[index].scheduler.dropWaitingPages(progress) }
-        // A new leader has the done ranges before it has found the jobs between them.
-        jobCounts[index] = max(entries[index].assignments.jobs.count, progress.doneRanges.count)
+        jobCounts[index] = entries[index].assignments.jobsInQuota(progress)
       }
       memory.add(entries[index].scheduler.heldBytes, for: owner)
       memory.add(jobs: jobCounts[index], for: owner)
     }
-    for (index, count) in jobCounts.enumerated() {
-      entries[index].assignments.jobLimit = memory.jobLimit(ofGroupWith: count, of: entries[index].owner)
-    }
+    for (index, count) in jobCounts.enumerated() { limitJobs(of: index, having: count) }
     var due: [Int] = []
     for step in entries.indices {
       let index = (lastServed + 1 + step) % entries.count
@@ -169,6 +171,32 @@ struct GroupCoordinator {
       activity = .resting(committed: committed, until: entries.lazy.compactMap(\.assignments.jobs.firstTimerEnd).min())
     }
     return due
+  }
+
+  private mutating func limitJobs(of index: Int, having count: Int) {
+    let limits = memory.jobLimits(ofGroupWith: count, of: entries[index].owner)
+    entries[index].assignments.jobLimit = limits.inOrder
+    entries[index].assignments.outOfOrderLimit = limits.outOfOrder
+  }
+
+  /// Applies a request that can name jobs which this leader does not know. They count at once, because all groups of
+  /// an owner can get such requests before the next turn.
+  mutating func admitJobs<Value>(
+    to index: Int, within limit: ShardMemory, _ table: GroupTable, _ request: (inout GroupAssignments) -> Value
+  ) -> Value {
+    if !exchange(&hasCountedMemory, with: true) {
+      let stored = table.all
+      memory = GroupMemory(limit)
+      for progress in stored { memory.add(jobs: progress.doneRanges.count, for: progress.quotaOwner) }
+      countRangesWithoutEntry(of: stored)
+    }
+    let progress = table[entries[index].group]
+    let before = entries[index].assignments.jobsInQuota(progress)
+    limitJobs(of: index, having: before)
+    let value = request(&entries[index].assignments)
+    // Jobs that have ended count until the next turn, because their done ranges are not stored yet.
+    memory.add(jobs: max(0, entries[index].assignments.jobsInQuota(progress) - before), for: entries[index].owner)
+    return value
   }
 
   /// Begins the read that a scan wants, if there is memory for it. Otherwise, the other scans go on without this one.

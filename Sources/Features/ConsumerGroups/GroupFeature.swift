@@ -176,7 +176,9 @@ public final class GroupFeature: ShardFeature {
     guard shard.table[name] != nil else { return answer(requester, .noSuchGroup, shard) }
     let index = groups.entry(name)
     let context = context(of: index, shard)
-    let verdict = groups[index].assignments.changeLeases(of: jobs, change, context)
+    let verdict = groups.admitJobs(to: index, within: shard.memory, shard.table) {
+      $0.changeLeases(of: jobs, change, context)
+    }
     for (edge, jobs) in verdict.affected { shard.push(GroupPush.leasesChanged(name, jobs, change), to: edge) }
     shard.reply(to: requester, .success(GroupAnswer(lost: verdict.lost)))
   }
@@ -214,7 +216,7 @@ public final class GroupFeature: ShardFeature {
     let isKnown = groups[index].isStarted && groups[index].assignments.contains(edge)
     if progress == nil, shard.meets(.upToDate) { groups[index].isNew = true }
     let context = context(of: index, shard)
-    let verdict = groups[index].assignments.join(edge, membership, context)
+    let verdict = groups.admitJobs(to: index, within: shard.memory, shard.table) { $0.join(edge, membership, context) }
     for (edge, jobs) in verdict.affected { shard.push(GroupPush.leasesChanged(name, jobs, .release), to: edge) }
     let joined = GroupAnswer(lost: verdict.lost)
     if membership.members > 0 { answerLeaving(index, shard) }
@@ -260,9 +262,11 @@ public final class GroupFeature: ShardFeature {
   private func finish(
     _ offsets: [Offset], _ index: Int, _ progress: GroupProgress, _ requester: Requester, _ shard: Shard
   ) {
-    for (edge, finished) in groups[index].assignments.finish(offsets, progress, committed: shard.log.committed) {
-      shard.push(GroupPush.finished(progress.group, finished), to: edge)
+    let committed = shard.log.committed
+    let holders = groups.admitJobs(to: index, within: shard.memory, shard.table) {
+      $0.finish(offsets, progress, committed: committed)
     }
+    for (edge, finished) in holders { shard.push(GroupPush.finished(progress.group, finished), to: edge) }
     groups[index].acknowledging.append(requester)
     groups[index].isAcknowledgementAwaited = true
     appendAwaitedAcknowledgements(index, shard)

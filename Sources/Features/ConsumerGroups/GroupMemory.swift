@@ -34,11 +34,12 @@ struct GroupMemory {
     jobs[owner, default: 0] += count
   }
 
-  /// How many unfinished jobs a group may have that has `count` now. Whatever the other groups hold, it can keep one
-  /// worker busy.
-  func jobLimit(ofGroupWith count: Int, of owner: Owner) -> Int {
+  /// How many unfinished jobs a group may have that has `count` now, and how many more out of the order of the log.
+  /// The end of each share is reserved for those. Whatever the other groups hold, a group can keep one worker busy.
+  func jobLimits(ofGroupWith count: Int, of owner: Owner) -> (inOrder: Int, outOfOrder: Int) {
     let room = min(share(of: owner) / Self.bytesPerJob - (jobs[owner] ?? 0), capacity / Self.bytesPerJob - totalJobs)
-    return min(max(GroupLimits.memberCredit, count + room), GroupLimits.unfinished)
+    let inOrder = min(max(GroupLimits.memberCredit, count + room - GroupLimits.outOfOrder), GroupLimits.unfinished)
+    return (inOrder, min(max(0, count + room - inOrder), GroupLimits.outOfOrder))
   }
 
   /// Whether the owner can have another page.

@@ -103,12 +103,13 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
   func quota() throws {
     let (eve, ann) = (try #require(Owner("user:eve")), try #require(Owner("user:ann")))
     var memory = GroupMemory(ShardMemory(bytes: 64 << 20))
-    var limits: [Int] = []
+    var limits: [(inOrder: Int, outOfOrder: Int)] = []
     for owner in [eve, eve, eve, ann] {
-      limits.append(memory.jobLimit(ofGroupWith: 0, of: owner))
-      memory.add(jobs: limits[limits.count - 1], for: owner)
+      limits.append(memory.jobLimits(ofGroupWith: 0, of: owner))
+      memory.add(jobs: limits[limits.count - 1].inOrder, for: owner)
     }
-    #expect(limits == [25_000, 7768, 256, 25_000])
+    #expect(limits.map(\.inOrder) == [25_000, 4696, 256, 25_000])
+    #expect(limits.map(\.outOfOrder) == [3072, 3072, 2816, 3072])
     #expect(MemoryLayout<GroupJob>.stride + 2 * MemoryLayout<OffsetRange>.stride <= GroupMemory.bytesPerJob)
   }
 

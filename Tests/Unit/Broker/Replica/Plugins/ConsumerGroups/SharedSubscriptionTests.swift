@@ -238,7 +238,7 @@ extension Harness {
     let answers = try harness.replies.compactMap { try FeatureAnswer<GroupAnswer>($0.reply)?.result.get() }
     try #require(answers.count == groups.count)
     let accepted = answers.reduce(0) { $0 + 1024 - $1.lost.count }
-    withKnownIssue("Each group accepts jobs beyond the quota") { #expect(accepted == 32_768 + 8 * 256) }
+    #expect(accepted == 32_768 + 8 * 256)
   }
 
   @Test("The messages of a lost edge go to another one, and so do released messages")
