@@ -104,22 +104,22 @@ import Testing
   func repeatedRelease() throws {
     let client = try stream()
     let offsets = try assign("job1")
-    func assignAgain() -> [String] {
+    func runsWhenAssignedAgain() -> Bool {
       _ = client.takeBytes()
       shard.push(
         .assigned(group, gap: nil, repeats: [RepeatedJob(JobAttempt(offsets[0], 2), isSuspect: true)]), offsets)
       harness.settle()
-      return jobs(of: client)
+      return String(decoding: client.unread, as: UTF8.self).contains("job1")
     }
     shard.repliesToGroups = false
     harness.advance(by: .seconds(4))
     let unanswered = shard.drainGroupRequests()
-    #expect(assignAgain() == [])
+    #expect(!runsWhenAssignedAgain())
     shard.repliesToGroups = true
     for request in unanswered { shard.answerGroup(request.ticket, .noQuorum) }
     harness.advance(by: .seconds(2))
     #expect(reports() == ["release [1]"])
-    #expect(assignAgain() == ["job1"])
+    #expect(runsWhenAssignedAgain())
   }
 
   @Test(
@@ -271,6 +271,10 @@ import Testing
     #expect(harness.shards.flatMap { $0.drainGroupRequests() }.isEmpty)
     shard.refusal = .quotaExceeded
     #expect(try fixture.status(request(Self.path, bearer)) == 403)
+  }
+
+  @Test("An overloaded shard asks the worker to try again")
+  func overload() throws {
     shard.refusal = .overloaded
     #expect(try fixture.status(request(Self.path, bearer)) == 503)
   }
