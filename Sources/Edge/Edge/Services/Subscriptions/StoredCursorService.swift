@@ -10,17 +10,32 @@ final class StoredCursorService: EdgeService {
   /// The members of audiences that have such a cursor.
   private var members: [SlotKey] = []
   /// The connections in `members`, and those that the running job has yet to visit. For lookups only.
-  private var watched: Set<SlotKey> = []
+  private var watched: [SlotKey: AcknowledgementPace] = [:]
 
   init(_ edge: EdgeLoop) { self.edge = edge }
 
-  func watch(_ connection: Connection) { if watched.insert(connection.key).inserted { members.append(connection.key) } }
+  func watch(_ connection: Connection) {
+    if watched.updateValue(AcknowledgementPace(at: now), forKey: connection.key) == nil {
+      members.append(connection.key)
+    }
+  }
 
   /// Runs once a second.
   func acknowledgeAll() {
     edge.jobs.forEach(exchange(&members, with: [])) { [self] key in
-      if connections[key].map(acknowledgeWritten) == true { members.append(key) } else { watched.remove(key) }
+      if let connection = connections[key], !isDue(connection) || acknowledgeWritten(connection) {
+        members.append(key)
+      } else {
+        watched[key] = nil
+      }
     }
+  }
+
+  private func isDue(_ connection: Connection) -> Bool {
+    guard let audience = connection.audience else { return true }
+    let (offsets, now) = (fanout.cursor(of: audience), now)
+    let hasSentAll = connection.output.isEmpty && audience.stream.isEmpty
+    return watched[connection.key]?.isDue(at: offsets, after: audience.lastRecord, hasSentAll: hasSentAll, now) ?? true
   }
 
   /// Acknowledges what a member of an audience was sent. Returns false if it has no stored cursor.
@@ -50,5 +65,35 @@ final class StoredCursorService: EdgeService {
     guard known.acknowledged != cursor else { return }
     stored?.acknowledged = cursor
     edge.registry.storeCursor?(known.name, cursor, connection.account)
+  }
+}
+
+/// Decides in which seconds the stored cursors of a connection are acknowledged.
+///
+/// An acknowledgement is an entry in the log, so it moves the cursors that read this log. If each move were
+/// acknowledged, every connected consumer of an idle cluster would write once a second for ever. But the cursor of an
+/// idle consumer must move now and then. Otherwise retention would pass it, and the consumer would be told of a gap.
+private struct AcknowledgementPace {
+  /// A consumer is idle after this time without a message. Until then, an acknowledgement that a failover has lost is
+  /// soon followed by another.
+  private static let idleAfter = TimeSpan.seconds(10)
+  /// An idle consumer is acknowledged after this time, or when a shard has this many new entries.
+  private static let idleStep = (time: TimeSpan.seconds(60), entries: UInt64(100))
+
+  /// The `Audience.lastRecord` up to which the client has been sent everything.
+  private var sentRecord: UInt64?
+  private var activeAt: Instant
+  private var last: (time: Instant, offsets: [Offset])
+
+  init(at now: Instant) { (activeAt, last) = (now, (now, [])) }
+
+  /// `offsets` are the ends of the audience's shards, and `record` is its `lastRecord`.
+  mutating func isDue(at offsets: [Offset], after record: UInt64, hasSentAll: Bool, _ now: Instant) -> Bool {
+    if record != sentRecord { activeAt = now }
+    if hasSentAll { sentRecord = record }
+    let isFarBehind = zip(last.offsets, offsets).contains { $1.value >= $0.value + Self.idleStep.entries }
+    guard now - activeAt < Self.idleAfter || now - last.time >= Self.idleStep.time || isFarBehind else { return false }
+    last = (now, offsets)
+    return true
   }
 }

@@ -27,6 +27,25 @@ struct ConsumerTests {
     #expect(try cursor(harness, "reader").description == harness.end)
   }
 
+  @Test("The cursor of an idle consumer follows the log after a minute or 100 entries, and its own message at once")
+  func idle() throws {
+    let harness = try EdgeHarness()
+    let client = try harness.connect(sending: request("/v1/events?topic=a&consumer=c&since=latest", eventStream))
+    let shard = harness.shard(of: "a")
+    let other = try #require((0...).lazy.map { "other-\($0)" }.first { harness.shard(of: $0).id == shard.id })
+    func follows(_ count: Int, messagesTo topic: String, within seconds: Int) throws -> Bool {
+      for _ in 0..<count { harness.publish(topic, "x") }
+      harness.advance(by: .seconds(seconds))
+      return try cursor(harness, "c")[shard.id] == shard.committed
+    }
+    harness.advance(by: .seconds(15))
+    #expect(try !follows(1, messagesTo: other, within: 30))
+    #expect(try follows(0, messagesTo: other, within: 30))
+    #expect(try follows(100, messagesTo: other, within: 2))
+    #expect(try follows(1, messagesTo: "a", within: 2))
+    #expect(client.events().count == 1)
+  }
+
   @Test("Polls acknowledge the previous response, unless acknowledgement is explicit")
   func poll() throws {
     let harness = try EdgeHarness()
