@@ -49,8 +49,7 @@ extension MQTTSession {
 
   func presentGrants(published request: MQTTPublishRequest, _ client: Client) {
     do { try edge.grants.present(list: request.payload, for: client) } catch {
-      let reason: MQTTReasonCode = error.kind == .tooManyRequests ? .quotaExceeded : .notAuthorized
-      return completePublish(request.ticket, .refused(reason, error.detail), client)
+      return completePublish(request.ticket, .refused(MQTTReasonCode(ofCredentials: error), error.detail), client)
     }
     completePublish(request.ticket, .accepted, client)
   }
@@ -71,13 +70,15 @@ extension MQTTSession {
   private func answer(_ packet: PendingSignIn, _ result: SignInResult, _ client: Client) {
     if case .connect(let connect) = packet { return answer(connect, result, client) }
     guard client.isMQTT else { return }
-    var refusal: String?
-    do { try edge.signIns.renew(client, with: result) } catch { refusal = error.detail }
+    var refusal: (code: MQTTReasonCode, text: String)?
+    do { try edge.signIns.renew(client, with: result) } catch {
+      refusal = (MQTTReasonCode(ofCredentials: error), error.detail)
+    }
     if case .publish(let ticket) = packet {
-      completePublish(ticket, refusal.map { .refused(.notAuthorized, $0) } ?? .accepted, client)
+      completePublish(ticket, refusal.map { .refused($0.code, $0.text) } ?? .accepted, client)
     } else if let refusal {
       // MQTT requires that the connection ends if a new authentication fails [MQTT-4.12.1-2].
-      withChannel(client) { $0.end(.notAuthorized, refusal, at: edge.runningTime, into: &$1) }
+      withChannel(client) { $0.end(refusal.code, refusal.text, at: edge.runningTime, into: &$1) }
     } else {
       withChannel(client) { $0.reauthenticated(into: &$1) }
     }
@@ -142,6 +143,18 @@ extension MQTTSession {
     withChannel(client) {
       $0.end(
         end == .disconnected ? .administrativeAction : .notAuthorized, end.explanation, at: edge.runningTime, into: &$1)
+    }
+  }
+}
+
+extension MQTTReasonCode {
+  /// The code for a token or a grant that was not accepted. Many clients stop trying after "not authorized", so that
+  /// code is only for credentials that the node has examined. PUBACK and SUBACK send "server busy" as 0x80.
+  init(ofCredentials problem: Problem) {
+    switch problem.kind {
+    case .unavailable: self = .serverBusy
+    case .tooManyRequests: self = .quotaExceeded
+    default: self = .notAuthorized
     }
   }
 }

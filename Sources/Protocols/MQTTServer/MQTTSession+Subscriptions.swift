@@ -50,7 +50,12 @@ extension MQTTSession: Subscriber {
 
     let set = client.subscriptions
     var added = Additions(reads: set.makeRequest())
-    let codes = request.subscriptions.map { add($0, of: request, start: start, to: &added, client) }
+    // A grant that the node could not examine or hold may be the one that allows the filter.
+    let withoutAccess = grantProblem.map(MQTTReasonCode.init(ofCredentials:)) ?? .notAuthorized
+    let codes = request.subscriptions.map { subscription in
+      let code = add(subscription, of: request, start: start, to: &added, client)
+      return code == .notAuthorized ? withoutAccess : code
+    }
     if added.reads.isEmpty, added.groups.isEmpty {
       confirm(request.subscriptions.map(\.filter))
       if added.sysFilters != nil { mqtt.sessions.subscriptionsChanged(self, client) }

@@ -74,7 +74,7 @@ extension SharedSubscriptionService {
     let expiry = session.persistence.flatMap { $0.isDurable ? $0.expiry : nil } ?? 0
     let group: SharedGroup
     do throws(Problem) { group = try service.join(name, as: MQTTGroupMember(session), expiry: expiry, client) } catch {
-      return (error.cause == .quotaExceeded ? .quotaExceeded : .notAuthorized, nil)
+      return (MQTTReasonCode(error), nil)
     }
     session.sharedSubscriptions.add(
       MQTTSharedMembership(

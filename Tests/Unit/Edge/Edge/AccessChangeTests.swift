@@ -238,6 +238,25 @@ struct TokenRenewalTests {
     #expect(text(client.packets().joined()).contains("a coffee") == isAccepted)
   }
 
+  @Test("An MQTT client whose token or grant cannot be examined yet is not told that it is not authorized")
+  func withoutKeys() throws {
+    let client = try RawMQTTClient(
+      harness, "c", user: nil, password: nil, properties: method + [0x16] + RawMQTTClient.text(old))
+    harness.edge.setAccess(try AccessFixture.control(AccessFixture.rules, isWaitingForKeys: true))
+    harness.settle()
+    _ = client.packets()
+    for topic in ["$tidings/auth", "$tidings/grant"] {
+      client.client.send(RawMQTTClient.publish(topic, identifier: 7, "a.b.c"))
+      #expect(client.packets().map { [$0[0], $0[4]] } == [[0x40, 0x80]], "\(topic)")
+    }
+    let grant = [0x26] + RawMQTTClient.text("tidings-grant") + RawMQTTClient.text("a.b.c")
+    let answers = client.subscribe([("room", 0), ("$share/g/room", 0)], properties: grant)
+    #expect(answers.map { Array($0.suffix(2)) } == [[0x80, 0x80]])
+    client.client.send(
+      RawMQTTClient.packet(0xf0, [0x19] + RawMQTTClient.withLength(method + [0x16] + RawMQTTClient.text("a.b.c"))))
+    #expect(client.packets().map { [$0[0], $0[2]] } == [[0xe0, 0x89]])
+  }
+
   @Test("Packets that follow a refused AUTH create no subscription")
   func afterRefusal() throws {
     let client = try RawMQTTClient(

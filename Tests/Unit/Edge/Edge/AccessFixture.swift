@@ -29,14 +29,17 @@ struct AccessFixture {
     }
   }
 
-  static func control(_ rules: String, asksApplication: Bool = false) throws -> AccessControl {
+  static func control(_ rules: String, asksApplication: Bool = false, isWaitingForKeys: Bool = false) throws
+    -> AccessControl
+  {
     // A fast hash in the format of Mosquitto, of the password "secret".
     let hash =
       "$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
     let users = ["reader", "writer", "viewer", "root"].map { "\($0):\(hash)\n" }.joined()
     return AccessControl(
       AccessPolicy(try AccessFile(parsing: rules)), passwords: try PasswordFile(parsing: users),
-      tokens: TokenVerifier(try TokenKeys(secret: secret)), asksApplication: asksApplication)
+      tokens: TokenVerifier(try TokenKeys(secret: secret)), isWaitingForKeys: isWaitingForKeys,
+      asksApplication: asksApplication)
   }
 
   func setRules(_ rules: String) throws {
