@@ -83,6 +83,16 @@ def test_bad_reports_change_nothing(tmp_path):
         assert node.request("DELETE", "/v1/cluster/backup", None, keeper)[0] == 403
 
 
+def test_a_place_of_1024_bytes_is_the_longest():
+    longest = "/" + "ä" * 511 + "a"
+    with Node() as node:
+        code, problem = report(node, place=longest + "a", lag=0)
+        assert code == 400 and "1024 bytes" in problem["detail"] and "shorter path" in problem["detail"]
+        assert report(node, place=longest, lag=0)[0] == 200
+        node.kill()
+        assert await_state(node.start(), "current")["place"] == longest
+
+
 def test_a_second_place_is_told_of_the_first_and_still_gets_its_backup(tmp_path):
     with Node() as node, Backup(tmp_path / "first", node):
         await_state(node, "current")

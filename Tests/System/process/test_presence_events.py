@@ -7,6 +7,7 @@ import subprocess
 import pytest
 from harness.node import BINARY, Node, until
 from harness.sse import SSEStream
+from harness.stored import run, succeed
 from harness.websocket import WebSocket
 
 EVENTS = "/v1/events?topic=$tidings/presence/rooms/%2B"
@@ -91,3 +92,16 @@ def test_webhook_needs_the_setting(setting, status):
     with Node("--presence-events", setting) as node:
         webhook = json.dumps({"url": "http://127.0.0.1:1/", "topics": ["$tidings/presence/#"]})
         assert node.request("POST", "/v1/webhooks/offline", webhook, {"Content-Type": "application/json"})[0] == status
+
+
+def test_the_setting_takes_1024_bytes():
+    """The longest setting is stored beside the longest place of a backup, and a longer one names the limit"""
+    longest = ",".join(f"{number:02}/{'a' * 12}" for number in range(64)) + "a"
+    with Node() as node:
+        done = run("settings", "set", "presence-events", longest + "a", "--url", node.url)
+        assert done.returncode != 0 and "up to 1024 bytes" in done.stderr
+        cluster = node.json("/v1/cluster")["cluster"]["id"]
+        assert node.request("PUT", f"/v1/cluster/backup?cluster={cluster}&place=/{'a' * 1023}&lag=0")[0] == 200
+        succeed("settings", "set", "presence-events", longest, "--url", node.url)
+        node.kill()
+        assert node.start().json("/v1/settings")["settings"]["presence-events"] == longest

@@ -54,8 +54,12 @@ struct BackupRoutes {
   /// Everybody who may read the status sees the place.
   private static func check(place: String) throws(Problem) {
     let limit = BackupRecord.maximumPlaceBytes
-    guard (1...limit).contains(place.utf8.count), place.utf8.allSatisfy({ $0 >= 0x20 && $0 != 0x7f }) else {
-      throw Problem(.badRequest, "'place' must have 1 to \(limit) bytes, and no control characters.")
+    guard place.utf8.count <= limit else {
+      throw Problem(.badRequest, "The place of a backup can have at most \(limit) bytes. Choose a shorter path.")
+    }
+    guard !place.isEmpty, place.utf8.allSatisfy({ $0 >= 0x20 && $0 != 0x7f }) else {
+      throw Problem(
+        .badRequest, "'place' must be the folder or the S3 address of the backup, without control characters.")
     }
     let parts = place.split(separator: "/")
     guard parts.count < 2 || parts[0].last != ":" || !parts[1].contains("@") else {
