@@ -123,7 +123,9 @@ class Node:
             if self.process.poll() is not None:
                 raise AssertionError(f"the node exited with code {self.process.returncode}:\n{self.log()}")
             try:
-                return self.get("/readyz", timeout=2)[0] == 200
+                status, _, reason = self.get("/readyz", timeout=2)
+                # A broker without a quorum never becomes ready, and the test may be about to start the others.
+                return status == 200 or b"has not reached a leader yet" in reason
             except OSError:
                 return False
 

@@ -1,6 +1,7 @@
 """Brokers that are neither well nor dead: the cluster serves, and its status says what is wrong. `pytest -rP` shows how long each recovery took."""
 
 import concurrent.futures
+import contextlib
 import itertools
 import time
 
@@ -167,6 +168,23 @@ def test_two_brokers_of_three_are_neither_healthy_nor_safe():
         # A cluster is safe when nothing was missing for 4 s, so a shorter wait would be refused in any case.
         assert edge.get("/readyz/cluster?wait=6", timeout=PATIENCE)[0] == 503
         wait_for_complaint(cluster.running(), "replica")
+
+
+def test_a_broker_that_starts_without_a_quorum_is_never_ready():
+    with Cluster(edges=0) as cluster:
+        for broker in cluster.brokers:
+            broker.kill()
+        first, second, _ = cluster.brokers
+        first.start(wait=False)
+
+        def has_given_up():
+            with contextlib.suppress(OSError):
+                assert first.get("/readyz")[0] == 503
+            return first.events("not-ready")
+
+        until(has_given_up, PATIENCE, "the broker to log that it is not ready")
+        second.start(wait=False)
+        until(lambda: first.get("/readyz")[0] == 200, PATIENCE, "two brokers of three to be ready")
 
 
 def test_new_nodes_are_not_logged_as_restarted():

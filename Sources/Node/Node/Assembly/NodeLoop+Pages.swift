@@ -195,7 +195,13 @@ extension NodeLoop: NodeServices {
         "The node is waiting for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
     if plan.sharedState.awaitsEvidence { return "The node is starting, and is testing whether it can publish." }
-    return plan.sharedState.health.notReadyReason
+    if let reason = plan.sharedState.health.notReadyReason { return reason }
+    // A broker stays ready for some seconds without a leader, to keep its clients through an election. One that has
+    // just started would attract clients in that time, although it may have no quorum.
+    if plan.store != nil, plan.configuration.isClustered, !plan.sharedState.hasReachedLeader {
+      return "The broker is starting, and has not reached a leader yet. If this lasts, start the other brokers."
+    }
+    return nil
   }
 
   var isDraining: Bool { plan.sharedState.isDraining }

@@ -298,6 +298,7 @@ final class NodeLoop: EventLoopApplication {
   }
 
   func checkFirstEvidence() {
+    if evidence.hasConfirmation { plan.sharedState.reachedLeader() }
     if !evidence.isAwaited(after: loop.now - plan.started) { plan.sharedState.gotEvidence() }
   }
 

@@ -360,6 +360,7 @@ final class NodeSharedState: Sendable {
   private let left = Atomic<Bool>(false)
   private let rulesMissing = Atomic<Bool>(false)
   private let hasEvidence = Atomic<Bool>(false)
+  private let hasLeader = Atomic<Bool>(false)
   private let runningPeers = Atomic(0)
   private let changes = Atomic<UInt64>(0)
   private let pushes = Atomic<UInt64>(0)
@@ -412,6 +413,10 @@ final class NodeSharedState: Sendable {
   /// See `PublishingEvidence.isAwaited(after:)`.
   var awaitsEvidence: Bool { !hasEvidence.load(ordering: .acquiring) }
   func gotEvidence() { hasEvidence.store(true, ordering: .releasing) }
+
+  /// Whether the node has reached the leader of any shard since its start.
+  var hasReachedLeader: Bool { hasLeader.load(ordering: .acquiring) }
+  func reachedLeader() { hasLeader.store(true, ordering: .releasing) }
 
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }

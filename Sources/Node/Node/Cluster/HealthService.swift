@@ -202,6 +202,8 @@ final class HealthService {
   }
 
   private func updateReadiness(_ status: StatusPage, _ health: ClusterHealth) {
+    // A leader with a full disk confirms nothing, but serves readers.
+    if !health.lacksAllLeaders { plan.sharedState.reachedLeader() }
     let reason = reasonToUseAnotherNode(status, health)
     unservedSince = reason == nil ? nil : unservedSince ?? peers.now
     let delay = peers.now < probationEnd && !status.own.unproven.isEmpty ? .zero : Self.readinessDelay

@@ -45,6 +45,8 @@ struct PublishingEvidence {
   private static let timeoutAtStart = TimeSpan.seconds(2)
 
   private var shards: [Shard] = []
+  /// Whether any shard has ever confirmed a commit.
+  private(set) var hasConfirmation = false
 
   private var interval: TimeSpan { TimeSpan(nanoseconds: ProofRequest.validity(shards: shards.count).nanoseconds / 2) }
 
@@ -77,6 +79,7 @@ struct PublishingEvidence {
       // answer may have spent that time in a link, so it proves nothing about the present.
       let nextAt = now - askedAt < Self.timeout ? max(now, askedAt + interval) : askedAt + interval
       shards[index] = Shard(provenUntil: nextAt + Self.timeout, askAt: nextAt)
+      hasConfirmation = true
     } else {
       shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
       shards[index].hasRefused = true
