@@ -34,7 +34,7 @@ EVERYTHING = {
     },
     "networkPolicy": {"from": [APPLICATION]},
     "serviceMonitor": {"enabled": True, "tokenSecret": "token"},
-    "prometheusRule": {"enabled": True},
+    "prometheusRule": {"enabled": True, "docsURL": "https://git.example.com/docs/"},
     "extraEnv": [PROXY],
     "extraVolumes": [{"name": "keys", "configMap": {"name": "keys"}}],
     "extraVolumeMounts": [MOUNT],
@@ -143,6 +143,11 @@ def check_alerts(objects):
     }
     expressions = " ".join(rule["expr"] for group in rules["groups"] for rule in group["rules"])
     assert 'job="shop"' in expressions and '"tidings"' not in expressions
+    links = [rule["annotations"]["runbook_url"] for group in rules["groups"] for rule in group["rules"]]
+    assert all(
+        link.startswith(("https://git.example.com/docs/operate/", "https://git.example.com/docs/guides/"))
+        for link in links
+    )
     run_on_file(yaml.dump(rules), "promtool", "check", "rules")
 
 

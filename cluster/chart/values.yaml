@@ -155,4 +155,6 @@ prometheusRule:
   enabled: false
   # Alerts to leave out. This one would fire whenever the autoscaler removes an edge.
   without: [TidingsNodesMissing]
+  # The web address of the folder docs in your copy of the repository. With it, each alert links to its remedy.
+  docsURL: ""
   labels: {}

@@ -5,6 +5,8 @@
 global:
   scrape_interval: 5s
   evaluation_interval: 15s
+  # With the web address of the folder docs in your copy of the repository, each alert links to its remedy:
+  # external_labels: {tidings_docs: "https://git.example.com/tidings/blob/main/docs"}
 
 rule_files: [alerts.yaml]
 

@@ -307,8 +307,26 @@ class Files(unittest.TestCase):
     def test_remedies(self):
         """Every alert names a heading of the documentation"""
         for rule in yaml.safe_load(RULES.read_text())["groups"][0]["rules"]:
-            page, heading = rule["annotations"]["runbook_url"].split("#")
-            self.assertIn(heading, anchors(ROOT / page), rule["alert"])
+            page, heading = rule["annotations"]["runbook_url"].split(" }}/")[1].split("#")
+            self.assertIn(heading, anchors(ROOT / "docs" / page), rule["alert"])
+
+    def test_links(self):
+        """With the address of the documentation as an external label, every alert has a link"""
+        rules = yaml.safe_load(RULES.read_text())["groups"][0]["rules"]
+        links = {rule["alert"]: rule["annotations"]["runbook_url"] for rule in rules}
+        firing = [{"alert": name, "expr": "vector(1)", "annotations": {"url": link}} for name, link in links.items()]
+        address = "https://git.example.com/docs"
+        expected = [
+            {"alertname": name, "exp_alerts": [{"exp_annotations": {"url": address + link.split(" }}")[1]}}]}
+            for name, link in links.items()
+        ]
+        test = {"interval": "1m", "external_labels": {"tidings_docs": address}, "alert_rule_test": expected}
+        with tempfile.TemporaryDirectory() as name:
+            folder = pathlib.Path(name)
+            (folder / "rules.yaml").write_text(json.dumps({"groups": [{"name": "links", "rules": firing}]}))
+            (folder / "tests.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [test]}))
+            code, output = promtool("test", "rules", folder / "tests.yaml")
+        self.assertEqual(code, 0, output)
 
     def test_dashboard(self):
         """The dashboard shows every metric of the nodes on which an alert fires"""

@@ -2,6 +2,10 @@
 {{- /* The file is that of the Compose cluster. Here, the job has the name of the release. */}}
 {{- $backupJob := printf `job="%s-backup"` .Release.Name }}
 {{- $text := .Files.Get "alerts.yaml" | replace `job="tidings-backup"` $backupJob | replace `job="tidings"` (printf "job=%q" .Release.Name) }}
+{{- /* An external label would change all series of a Prometheus that other applications share. */}}
+{{- with .Values.prometheusRule.docsURL }}
+{{- $text = regexReplaceAllLiteral `[{]{2} or [$]externalLabels.tidings_docs "[^"]*" [}]{2}` $text (trimSuffix "/" .) }}
+{{- end }}
 {{- $groups := (fromYaml $text).groups }}
 {{- $unknown := .Values.prometheusRule.without -}}
 apiVersion: monitoring.coreos.com/v1
