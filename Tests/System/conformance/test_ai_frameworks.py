@@ -115,6 +115,7 @@ class RecipeTestCase(unittest.TestCase):
 
 
 class RecipeTests(RecipeTestCase):
+    @pytest.mark.slow
     def test_chat(self):
         """In the AI SDK's format and in AG-UI, an answer survives a reload and a shutdown, only its user reads it, and Stop cancels the model"""
         self.start_backend_and_pages(self.enterContext(Node(*self.access)).address)

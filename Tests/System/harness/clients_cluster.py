@@ -39,7 +39,7 @@ def needs(*features):
 
 
 def two_of(libraries, case):
-    """Returns the libraries for which .ci/run runs a sampled case. The pair depends on the case's name, and is never two of JavaScript's transports."""
+    """Returns the libraries for which .ci/run runs a sampled case. The pair depends on the case's name."""
     first = zlib.crc32(case.encode())
     return [libraries[(first + step) % len(libraries)] for step in (0, len(libraries) // 2)]
 

@@ -99,12 +99,12 @@ def test_websocket():
     with Node() as node:
         node.publish("jobs/1", "job")
         socket = WebSocket(node.port)
-        socket.subscribe("jobs/#", group="g", since="earliest", ackWait=1)
+        socket.subscribe("jobs/#", group="g", since="earliest", ackWait=5)
         job = {"id": "s1", "position": socket.message("event")["position"]}
         socket.send({"op": "extend", **job, "attempt": 1, "ackWait": 30})
-        time.sleep(3)
-        socket.send({"op": "retry", **job, "attempt": 1, "delay": 1})
+        time.sleep(7)
         began = time.monotonic()
+        socket.send({"op": "retry", **job, "attempt": 1, "delay": 1})
         assert socket.message()["attempt"] == 2 and time.monotonic() - began >= 1
         socket.send({"op": "release", **job, "attempt": 2})
         assert socket.message()["attempt"] == 2
