@@ -284,9 +284,10 @@ class PoolProcess:
             kind, frame = subscriber.buffer[0] & 15, subscriber.buffer[start : start + size]
             subscriber.buffer = subscriber.buffer[start + size :]
             if kind == 9:
-                subscriber.socket.send(
-                    b"\x8a\x80\0\0\0\0" if not frame else b"\x8a" + bytes([0x80 | len(frame)]) + b"\0\0\0\0" + frame
-                )
+                try:
+                    subscriber.socket.send(b"\x8a" + bytes([0x80 | len(frame)]) + b"\0\0\0\0" + frame)
+                except OSError as error:
+                    return self.disconnect(subscriber, type(error).__name__)
             elif kind == 8:
                 return self.disconnect(subscriber, f"closed {int.from_bytes(frame[:2], 'big')}")
             elif kind == 1:
