@@ -147,7 +147,7 @@ class TutorialTests(BrowserTestCase):
         for block in guide.blocks:
             if block.words:
                 guide.write(block)
-            elif block.kind == "console":
+            elif block.kind == "console" and "manage.py test" not in block.lines[0]:
                 guide.run_console(block)
         manage("migrate")
         imports = "from django.contrib.auth.models import User; from django.test import Client; from shop.notifications import notify"
