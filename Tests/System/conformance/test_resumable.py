@@ -335,7 +335,9 @@ class PythonTests(ResumableTestCase):
     def test_large(self):
         """Python: a response of 50 MB arrives whole, also as one chunk"""
         self.client.resumable(self.topic, ["é" * 25_000_000])
-        self.assertEqual(self.js.evaluate("replay().then(digest)"), digest(["é".encode() * 25_000_000]))
+        self.js.run("replay().then(digest).catch(String).then((result) => (globalThis.end = result))")
+        until(lambda: self.js.evaluate("Boolean(globalThis.end)"), 300, "the end of the response")
+        self.assertEqual(self.js.evaluate("end"), digest(["é".encode() * 25_000_000]))
 
 
 if __name__ == "__main__":
