@@ -32,6 +32,7 @@ struct ReadingConstantTests {
     ],
     "Beyond it, a read is refused. Simulated clients must be served.": ["longestQueue", "longestWait", "timeout"],
     "It only concerns a metric.": ["longestMilliseconds"],
+    "Beyond it, a cursor that has passed no message of its consumer is stored less often.": ["idleAfter"],
     "Beyond it, a subscription is refused.": [
       "maximumRepetitions", "maximumStoredCursors", "maximumNewest", "maximumWithSameFilter",
     ],
