@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import contextlib
+import copy
 import datetime
 import gc
 import http.client
@@ -194,6 +195,21 @@ class SubscribingTests(ClientTest):
         self.assertEqual([getattr(item, "data", item) == text for text, item in zip(texts, subscription)], [True] * 8)
         self.client.publish("patient/added", "live")
         self.assertEqual(next(subscription).data, "live")
+
+    def test_state_loses_a_listed_topic(self):
+        """Python: `dict(state)` and a loop first list the topics, and can still read one that is removed meanwhile"""
+        for topic in ("listed/kept", "listed/gone"):
+            self.client.set(topic, 1)
+        with self.client.state("listed/+") as state, self.client.state("listed/kept") as other:
+            gone, kept = sorted(state.keys())
+            self.client.set("listed/kept", 2)
+            self.client.clear("listed/gone")
+            until(lambda: state == {"listed/kept": 2}, PATIENCE, "the changes")
+            self.assertEqual((state[gone], state[kept]), (1, 2))
+            self.assertEqual((gone in state, state.get(gone)), (False, None))
+            self.assertRaises(KeyError, lambda: state["listed/gone"])
+            self.assertRaises(KeyError, lambda: other[gone])
+            self.assertIs(type(copy.deepcopy(gone)), str)
 
     def test_slow_reader_of_changes(self):
         """Python: a reader of a state gets only the newest change of a topic, and none of a value that has come and gone"""

@@ -84,6 +84,12 @@ class State(Mapping[str, Any]):
     def __getitem__(self, topic: str) -> Any:
         return self._state[topic]
 
+    def __contains__(self, topic: object) -> bool:
+        return topic in self._state
+
+    def get(self, topic: str, default: Any = None) -> Any:
+        return self._state.get(topic, default)
+
     def __iter__(self) -> Iterator[str]:
         return iter(self._state)
 

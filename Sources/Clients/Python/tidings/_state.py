@@ -64,6 +64,21 @@ class _Reader:
         self.has_news = asyncio.Event()
 
 
+class _ListedTopic(str):
+    """A key from iterating a state, with the value that it had then.
+
+    `dict(state)` and `for topic in state: state[topic]` first get a key, and then ask for its value. Another thread or task can remove the
+    value in between. This key then still finds it, whereas a plain string raises `KeyError`.
+    """
+
+    __slots__ = ("state", "value")
+    state: "AsyncState"
+    value: Any
+
+    def __reduce__(self) -> tuple[type[str], tuple[str]]:
+        return str, (str(self),)
+
+
 class AsyncState(Mapping[str, Any]):
     """A read-only dictionary from each topic to its current value. It keeps itself equal to the node's, until you close it."""
 
@@ -93,12 +108,26 @@ class AsyncState(Mapping[str, Any]):
         self._task.add_done_callback(self._end)
 
     def __getitem__(self, topic: str) -> Any:
-        if (shown := self._shown[topic]).error:
-            raise KeyError(topic) from shown.error
-        return shown.value
+        shown = self._shown.get(topic)
+        if shown and not shown.error:
+            return shown.value
+        if isinstance(topic, _ListedTopic) and topic.state is self:
+            return topic.value
+        raise KeyError(topic) from (shown.error if shown else None)
+
+    def __contains__(self, topic: Any) -> bool:
+        shown = self._shown.get(topic)
+        return shown is not None and not shown.error
+
+    def get(self, topic: str, default: Any = None) -> Any:
+        shown = self._shown.get(topic)
+        return shown.value if shown and not shown.error else default
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self.snapshot())
+        for topic, value in self.snapshot().items():
+            listed = _ListedTopic(topic)
+            listed.state, listed.value = self, value
+            yield listed
 
     def __len__(self) -> int:
         return len(self.snapshot())
