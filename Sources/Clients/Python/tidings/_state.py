@@ -130,7 +130,7 @@ class AsyncState(Mapping[str, Any]):
             yield listed
 
     def __len__(self) -> int:
-        return len(self.snapshot())
+        return len(self.snapshot() if self._decode else self._shown)  # Only `decode` can reject a value.
 
     def __repr__(self) -> str:
         return repr(self.snapshot())
