@@ -7,11 +7,7 @@ import (
 	"time"
 )
 
-const (
-	maxFilters = 1024 // of one request
-	// At 16 bad grants, a node stops checking, and refuses filters with 503 without saying which grants are bad.
-	maxSuspects = 15
-)
+const maxFilters = 1024 // of one request
 
 type filterState int
 
@@ -38,7 +34,6 @@ type filter struct {
 
 	grant       *credential // the last one that the application has returned
 	isRenewed   bool        // A node has refused it once, and has not accepted it since.
-	unchecked   int         // how often a node has not checked its grant since then
 	failures    int
 	lastFailure *Error
 }
@@ -58,18 +53,6 @@ func namesOf(filters []*filter) []string {
 		names[i] = f.name
 	}
 	return names
-}
-
-// limitSuspects leaves so few filters with a grant that may be bad that a node checks them all. The first 503 only
-// renews a grant, which is enough if many have expired or were revoked together.
-func limitSuspects(filters []*filter) []*filter {
-	suspects := 0
-	return slices.DeleteFunc(filters, func(f *filter) bool {
-		if f.unchecked > 1 {
-			suspects++
-		}
-		return f.unchecked > 1 && suspects > maxSuspects
-	})
 }
 
 func anyMatches(filters []*filter, topic string) bool {
@@ -224,9 +207,6 @@ func (s *Subscription) applyRefusals(p *plan, refusals []refusal) (repeat error)
 		used := proof{p.proof.token, map[string]*credential{f.name: grant}}
 		isTemporary := failure.Kind == ErrUnavailable || failure.isAboutAccess() && !hadGrant
 		switch {
-		case failure.Kind == ErrUnavailable && hadGrant:
-			s.client.renew(used)
-			f.isRenewed, f.grant, f.unchecked = true, nil, f.unchecked+1
 		case isTemporary:
 		case failure.isAboutAccess() && !f.isRenewed && s.client.renew(used):
 			f.isRenewed, f.grant = true, nil

@@ -1,7 +1,6 @@
 package tidings
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -25,7 +24,6 @@ type plan struct {
 
 	kept, added []*filter
 	isAlone     bool // The inbox is full, so the kept filters are not in the request.
-	isProbe     bool // It has only some of the filters of Subscribe, to learn which of their grants are bad.
 	isOutdated  bool // The stream has a filter that the application has removed.
 
 	refusals   []refusal
@@ -36,13 +34,6 @@ type plan struct {
 }
 
 func (p *plan) has(f *filter) bool { return slices.Contains(p.kept, f) || slices.Contains(p.added, f) }
-
-// clearSuspicion notes that a node has accepted the filters that are left in the plan.
-func (p *plan) clearSuspicion() {
-	for _, f := range slices.Concat(p.kept, p.added) {
-		f.isRenewed, f.unchecked, f.failures, f.grant = false, 0, 0, p.proof.grants[f.name]
-	}
-}
 
 // withdraw takes a filter out of the present request. It expects the lock.
 func (s *Subscription) withdraw(f *filter) {
@@ -74,7 +65,7 @@ func (s *Subscription) nextAdded() []*filter {
 		return nil
 	}
 	start := ready[0].start
-	return limitSuspects(slices.DeleteFunc(ready, func(f *filter) bool { return !f.start.equals(start) }))
+	return slices.DeleteFunc(ready, func(f *filter) bool { return !f.start.equals(start) })
 }
 
 func isKept(f *filter) bool    { return f.state == filterKept }
@@ -118,10 +109,6 @@ func (s *Subscription) makePlan() *plan {
 		s.moveTo(p.added[0].start.cursor)
 		s.cursorAt = p.added[0].asideAt
 		p.kept, p.added, s.allClosed = p.added, nil, false
-	}
-	if all := len(p.kept); s.cursor == "" {
-		p.kept = limitSuspects(p.kept)
-		p.isProbe = len(p.kept) < all
 	}
 	if len(p.added) == 0 && (len(p.kept) == 0 || s.allClosed) {
 		switch {
@@ -232,8 +219,6 @@ func (s *Subscription) handleNoStream(p *plan, err error) *Error {
 	failure := new(Error)
 	switch {
 	case p.ctx.Err() != nil:
-	case err == nil && p.isProbe:
-		p.clearSuspicion()
 	case err == nil:
 		s.keep(p.kept, s.cursor)
 		if s.allClosed = true; !s.isOpenEnded && len(p.kept) == len(s.filters) {
@@ -342,9 +327,11 @@ func (s *Subscription) handle(p *plan, e event) error {
 func (s *Subscription) accept(p *plan) error {
 	p.isAccepted = true
 	repeat := s.applyRefusals(p, p.refusals)
-	p.clearSuspicion()
-	if repeat != nil || p.isProbe {
-		return cmp.Or(repeat, errReconnect)
+	for _, f := range slices.Concat(p.kept, p.added) {
+		f.isRenewed, f.failures, f.grant = false, 0, p.proof.grants[f.name]
+	}
+	if repeat != nil {
+		return repeat
 	}
 	if s.cursor != "" {
 		s.keep(p.kept, s.cursor)

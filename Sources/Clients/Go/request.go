@@ -179,7 +179,7 @@ func sleep(ctx context.Context, d time.Duration) {
 func (c *Client) attempt(ctx context.Context, node string, p proof, r request, read func(*response) error) error {
 	grants := p.grantValues()
 	if q, isQuery := r.body.(query); isQuery {
-		// A header has no room for many. The kept filters come first, because a node stops checking after 16 bad grants.
+		// A header has no room for many.
 		for _, topic := range q.Topics {
 			if grant := p.grants[topic]; grant != nil && grant.value != "" {
 				q.Grants = append(q.Grants, grant.value)

@@ -1449,7 +1449,6 @@ class Room {
 // src/registry.js
 
 const maxGrantWait = 1_000;
-const maxSuspectsPerRequest = 15; // A node gives up at 16 bad grants, and does not say which they are.
 const refusalsWithoutPause = 2; // One is for new credentials, and the next is final.
 
 class Registry {
@@ -1625,11 +1624,9 @@ class Registry {
 
   #start(stays) {
     const groups = new Map(); // by subscription, and then by start
-    let suspects = 0;
     for (const stay of stays) {
       stay.endWait();
-      const suspectGroup = stay.refusals >= refusalsWithoutPause && Math.floor(suspects++ / maxSuspectsPerRequest);
-      const key = JSON.stringify([stay.start, stay.isPending, suspectGroup]);
+      const key = JSON.stringify([stay.start, stay.isPending]);
       if (!groups.has(stay.subscription)) groups.set(stay.subscription, new Map());
       const byStart = groups.get(stay.subscription);
       if (!byStart.has(key)) byStart.set(key, []);

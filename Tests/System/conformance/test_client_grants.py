@@ -161,7 +161,7 @@ class GrantTests(unittest.TestCase):
                 # The stream and the refused filter, each before and after the renewal of the credentials.
                 self.assertLessEqual(js.evaluate("refusals"), 4)
 
-                # The node stops examining grants after 16 bad ones.
+                # Many grants go bad at once.
                 js.run("for (let number = 0; number < 20; number++) forged.add(`${user}/${number}`)")
                 self.revoke(user, f"{user}/#")
                 js.until("errors.length >= 21 && client.status.state === 'live'", PATIENCE)

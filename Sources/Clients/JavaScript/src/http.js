@@ -200,7 +200,7 @@ export class HTTP {
   async #requestEvents(filters, parameters, accept, { signal, keepsGrants = parameters.skipRefused }) {
     const topics = [...filters, ...(parameters.presence ?? []), ...(parameters.enter ?? [])];
     const path = `v1/events?${queryOf({ topic: filters, ...parameters, memberData: JSON.stringify(parameters.memberData) })}`;
-    // One bad grant in the header would fail the whole request. In the body, it concerns only its topic.
+    // A header has no room for many grants.
     const mayHaveGrants = this.#grants.areUsed;
     const request =
       mayHaveGrants || this.origin.length + path.length >= longestURL

@@ -11,7 +11,6 @@ import { backoff, onAbort, pause } from "./time.js";
 
 /** For this long, filters that could be read wait for the grants of others, to share a request with them. */
 export const maxGrantWait = 1_000;
-const maxSuspectsPerRequest = 15; // A node gives up at 16 bad grants, and does not say which they are.
 const refusalsWithoutPause = 2; // One is for new credentials, and the next is final.
 
 export class Registry {
@@ -207,11 +206,9 @@ export class Registry {
   /** The stays of a subscription that have an equal start get one branch. */
   #start(stays) {
     const groups = new Map(); // by subscription, and then by start
-    let suspects = 0;
     for (const stay of stays) {
       stay.endWait();
-      const suspectGroup = stay.refusals >= refusalsWithoutPause && Math.floor(suspects++ / maxSuspectsPerRequest);
-      const key = JSON.stringify([stay.start, stay.isPending, suspectGroup]);
+      const key = JSON.stringify([stay.start, stay.isPending]);
       if (!groups.has(stay.subscription)) groups.set(stay.subscription, new Map());
       const byStart = groups.get(stay.subscription);
       if (!byStart.has(key)) byStart.set(key, []);
@@ -346,7 +343,7 @@ export class Registry {
     return !isAboutAccess(error) || hasNewCredentials || !(this.#token.isRenewable || this.#grants.areUsed);
   }
 
-  /** Gets new credentials for a stay or a room. That also helps if the node has left a grant unchecked after many bad ones. */
+  /** Gets new credentials for a stay or a room. */
   async #recover(refused, topic, signal) {
     refused.refusals += 1;
     if (refused.refusals > refusalsWithoutPause) await pause(backoff(refused.refusals - refusalsWithoutPause), signal);

@@ -4,7 +4,7 @@ import asyncio
 import dataclasses
 from collections.abc import Mapping
 
-from ._errors import TidingsError, TooLargeError, UnavailableError
+from ._errors import TidingsError, TooLargeError
 from ._filters import matches
 from ._messages import Gap, Message, decode_page
 from ._transport import Credentials, Transport
@@ -44,9 +44,6 @@ class Joiner:
             group = self._collecting[key]
             group.grants[filter] = credentials.grants
             result = (await asyncio.shield(group.task))[filter]
-            if isinstance(result, UnavailableError):
-                # A node checks no more grants after 16 bad ones. The random delays then spread the filters over requests.
-                self._transport.discard(None, dict(zip([filter], credentials.grants)))
             if isinstance(result, TidingsError):
                 raise result
             return result

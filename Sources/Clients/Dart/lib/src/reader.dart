@@ -373,7 +373,6 @@ final class Reader {
         rooms.refuse(refusals, plan, exchange.token);
         exchange.scope.check();
         rooms.accept(plan);
-        if (plan.isProbe) return exchange.interrupt();
         if (!plan.isForStartOnly) _acceptPresence();
       }
       // The cursor is only about the kept rooms.

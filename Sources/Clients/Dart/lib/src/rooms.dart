@@ -8,10 +8,6 @@ import 'transport.dart';
 
 const _maxFilters = 1024;
 
-/// If a request has more bad grants than this, the node does not say which they
-/// are. It answers 503 for all filters that it does not serve.
-const _maxBadGrants = 15;
-
 /// Why everything in a subscription stops when the subscription ends.
 const subscriptionEnded = TidingsException(
   TidingsErrorKind.closed,
@@ -76,9 +72,6 @@ final class Room {
 
   bool get _isUsable => _hasAnswer && !(_grant?.isExpired ?? false);
 
-  /// A node could not check the room's grant, and then not its new one either.
-  bool get _mayHaveBadGrant => _failures > 1 && _failure?.statusCode == 503;
-
   void _keep() => _phase = _Phase.kept;
 
   void _setAside(String cursor, int at) {
@@ -100,13 +93,7 @@ final class Room {
 
 /// The rooms of one request. A room that the node refuses leaves the plan.
 final class Plan {
-  Plan._(
-    this.kept,
-    this.added,
-    this._start, {
-    required this.isForStartOnly,
-    required this.isProbe,
-  });
+  Plan._(this.kept, this.added, this._start, {required this.isForStartOnly});
 
   /// The rooms that continue at the cursor.
   final List<Room> kept;
@@ -116,10 +103,6 @@ final class Plan {
 
   /// The kept rooms cannot be read now, so the request only fetches a start.
   final bool isForStartOnly;
-
-  /// The request only learns which of some kept rooms the node refuses. Its
-  /// cursor would not cover the others.
-  final bool isProbe;
   final Map<String, Object> _start;
 
   Iterable<Room> get _rooms => kept.followedBy(added);
@@ -320,25 +303,15 @@ final class Rooms {
     );
     // The first request of kept rooms without a cursor is only for the cursor.
     final needsCursor = readsKept && kept.isNotEmpty && _cursor == null;
-    final asked = readsKept ? _fewSuspects(kept) : <Room>[];
-    final isProbe = readsKept && asked.length < kept.length;
-    final start = needsCursor || isProbe ? null : waiting.firstOrNull?._start;
-    final added = _fewSuspects(waiting.where((room) => room._start == start));
+    final asked = [if (readsKept) ...kept];
+    final start = needsCursor ? null : waiting.firstOrNull?._start;
+    final added = [...waiting.where((room) => room._start == start)];
     if (asked.isEmpty && added.isEmpty) return null;
-    return Plan._(asked, added, isForStartOnly: !readsKept, isProbe: isProbe, {
+    return Plan._(asked, added, isForStartOnly: !readsKept, {
       if (asked.isNotEmpty && _cursor != null) 'cursor': _cursor!,
       if (_since case (final name, final value) when needsCursor) name: value,
       if (start != null && start != latestStart) start.$1: start.$2,
     });
-  }
-
-  List<Room> _fewSuspects(Iterable<Room> rooms) {
-    var suspects = 0;
-    return [
-      ...rooms.where(
-        (room) => !room._mayHaveBadGrant || ++suspects <= _maxBadGrants,
-      ),
-    ];
   }
 
   /// Sets the rooms without a grant aside, if that lets another room go on. A
@@ -379,7 +352,7 @@ final class Rooms {
         .._failures = 0
         .._failure = null;
     }
-    if (_cursor == null || plan.isProbe) return;
+    if (_cursor == null) return;
     for (final room in plan.kept) {
       room._confirm(_cursor);
     }

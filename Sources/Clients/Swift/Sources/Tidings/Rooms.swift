@@ -56,8 +56,6 @@ final class Room {
   var hasAnswer: Bool { if case .unknown = access { false } else { true } }
   var isUsable: Bool { hasAnswer && grant?.isExpired != true }
   var needsGrant: Bool { asking == .no && (!hasAnswer || grant?.isFresh == false) }
-  /// A node could not check the room's grant, and then not its new one either.
-  var mayHaveBadGrant: Bool { failures > 1 && failure?.status == 503 }
   /// Whether a reconnect should wait a moment for the room's grant.
   var delaysReconnect: Bool { !isUsable && !isBeingAdded && failures == 0 }
 
@@ -88,14 +86,11 @@ final class Plan {
   let start: Room.Start?
   /// The kept rooms cannot be read now, so the request only fetches a start.
   let isForStartOnly: Bool
-  /// The request only learns which of some kept rooms the node refuses. Its cursor would not cover the others.
-  let isProbe: Bool
 
-  fileprivate init(kept: [Room], added: [Room], isForStartOnly: Bool, isProbe: Bool) {
+  fileprivate init(kept: [Room], added: [Room], isForStartOnly: Bool) {
     self.kept = kept
     self.added = added
     self.isForStartOnly = isForStartOnly
-    self.isProbe = isProbe
     start = added.first?.start
   }
 
@@ -119,9 +114,6 @@ struct Place: Sendable {
 /// others go on.
 struct Rooms {
   static let maxFilters = 1_024
-  /// If a request has more bad grants than this, the node does not say which they are. It answers 503 for all filters
-  /// that it does not serve.
-  static let maxBadGrants = 15
 
   /// In the order in which they came.
   private(set) var all: [Room] = []
@@ -171,18 +163,10 @@ struct Rooms {
     let kept = readsKept ? kept : []
     // The first request of kept rooms without a cursor is only for the cursor.
     let needsCursor = !kept.isEmpty && cursor == nil
-    let asked = fewSuspects(among: kept)
-    let isProbe = asked.count < kept.count
-    let waiting =
-      needsCursor || isProbe ? [] : all.filter { $0.isUsable && $0.phase != .kept && (readsKept || !$0.isAside) }
-    let added = fewSuspects(among: waiting.filter { $0.start == waiting[0].start })
-    if asked.isEmpty, added.isEmpty { return nil }
-    return Plan(kept: asked, added: added, isForStartOnly: !readsKept, isProbe: isProbe)
-  }
-
-  private func fewSuspects(among rooms: [Room]) -> [Room] {
-    let later = Set(rooms.filter(\.mayHaveBadGrant).dropFirst(Self.maxBadGrants).map(\.filter))
-    return rooms.filter { !later.contains($0.filter) }
+    let waiting = needsCursor ? [] : all.filter { $0.isUsable && $0.phase != .kept && (readsKept || !$0.isAside) }
+    let added = waiting.filter { $0.start == waiting[0].start }
+    if kept.isEmpty, added.isEmpty { return nil }
+    return Plan(kept: kept, added: added, isForStartOnly: !readsKept)
   }
 
   /// Whether a request should be replaced. One that fetches a start is not, only because further rooms are waiting.

@@ -240,7 +240,6 @@ extension StreamReader {
     refuse(exchange.refusals, in: exchange)
     guard !Task.isCancelled else { return }
     for room in exchange.plan.rooms { (room.hasRenewed, room.failures, room.failure) = (false, 0, nil) }
-    if exchange.plan.isProbe { return exchange.interrupt() }
     if rooms.cursor != nil || consumer != nil { for room in exchange.plan.kept { room.confirm(rooms.cursor) } }
   }
 

@@ -38,8 +38,6 @@ final class Feed {
     /** The inbox is full, so the kept filters are not in the request. */
     final boolean isAlone = isStalled;
     boolean addsFilters;
-    /** It has only some of the filters of subscribe, to learn which of their grants are bad. */
-    boolean isProbe;
     /** The stream has a filter that the application has removed. */
     boolean isOutdated;
     Proof proof;
@@ -272,7 +270,7 @@ final class Feed {
     if (ready.isEmpty()) return ready;
     Start first = ready.get(0).start;
     ready.removeIf(filter -> !filter.start.isSameAs(first));
-    return Filters.limitSuspects(ready);
+    return ready;
   }
 
   /** The stream of a consumer does not say when the consumer has its place. The response to a poll does. */
@@ -337,9 +335,7 @@ final class Feed {
     if (isStalled) {
       connection.enter(ConnectionState.CATCHING_UP);
     } else if (filters.any(Filter::isKept)) {
-      List<Filter> kept = filters.select(Filter::isKept);
-      plan.kept.addAll(cursor == null ? Filters.limitSuspects(kept) : kept);
-      plan.isProbe = plan.kept.size() < kept.size();
+      plan.kept.addAll(filters.select(Filter::isKept));
     } else if (!plan.added.isEmpty() && plan.added.get(0).isSetAside()) {
       // Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
       keep(plan.added, null);
@@ -399,7 +395,6 @@ final class Feed {
 
   private synchronized void closeTopics() {
     filters.accept(plan.kept, plan.proof);
-    if (plan.isProbe) return;
     keep(plan.kept, cursor);
     areTopicsClosed = true;
     if (!isOpenEnded && plan.kept.size() == filters.size()) {
@@ -500,7 +495,7 @@ final class Feed {
     TidingsException repeat = applyRefusals(plan.refusals);
     filters.accept(plan.all(), plan.proof);
     if (repeat != null && repeat.getKind() == Kind.UNAVAILABLE) throw repeat;
-    if (repeat != null || plan.isProbe || endedWith != null) return false;
+    if (repeat != null || endedWith != null) return false;
     if (cursor != null) keep(plan.kept, cursor);
     reconsider();
     return true;

@@ -35,8 +35,6 @@ final class Filter {
   Credentials.Entry grant;
   /** A node has refused the filter once, and has not accepted it since. */
   boolean isRenewed;
-  /** How often a node has not checked its grant since then. */
-  int unchecked;
   int failures;
   TidingsException lastFailure;
 

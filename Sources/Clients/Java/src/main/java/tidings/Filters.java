@@ -28,9 +28,6 @@ final class Filters {
     NONE
   }
 
-  /** At 16 bad grants, a node stops checking, and refuses filters with 503 without saying which grants are bad. */
-  private static final int MAX_SUSPECTS = 15;
-
   private final Transport transport;
   private final Object lock;
   private final Runnable onReady;
@@ -161,35 +158,20 @@ final class Filters {
   }
 
   Remedy judge(Filter filter, TidingsException refusal, Proof proof) {
-    boolean isUnchecked = refusal.getKind() == Kind.UNAVAILABLE;
-    if (!isUnchecked && !refusal.isRefusal()) return Remedy.NONE;
-    if (!proof.grants.containsKey(filter.name)) return isUnchecked ? Remedy.BACK_OFF : Remedy.AWAIT_GRANT;
-    if (!isUnchecked && filter.isRenewed) return Remedy.NONE;
+    if (refusal.getKind() == Kind.UNAVAILABLE) return Remedy.BACK_OFF;
+    if (!refusal.isRefusal()) return Remedy.NONE;
+    if (!proof.grants.containsKey(filter.name)) return Remedy.AWAIT_GRANT;
+    if (filter.isRenewed) return Remedy.NONE;
     boolean canRenew = transport.renew(proof.forTopic(filter.name));
     filter.isRenewed = true;
     filter.grant = null;
-    if (isUnchecked) filter.unchecked++;
-    return isUnchecked ? Remedy.BACK_OFF : canRenew ? Remedy.RENEW : Remedy.NONE;
-  }
-
-  /**
-   * Leaves so few filters with a grant that may be bad that a node checks them all. The first 503 only renews a grant,
-   * which is enough if many have expired or were revoked together.
-   */
-  static List<Filter> limitSuspects(List<Filter> filters) {
-    List<Filter> chosen = new ArrayList<>();
-    int suspects = 0;
-    for (Filter filter : filters) {
-      if (filter.unchecked <= 1 || ++suspects <= MAX_SUSPECTS) chosen.add(filter);
-    }
-    return chosen;
+    return canRenew ? Remedy.RENEW : Remedy.NONE;
   }
 
   /** A node has not refused these filters. */
   void accept(Collection<Filter> filters, Proof proof) {
     for (Filter filter : filters) {
       filter.isRenewed = false;
-      filter.unchecked = 0;
       filter.failures = 0;
       filter.grant = proof.grants.get(filter.name);
     }

@@ -139,7 +139,7 @@ final class Rooms {
     private Query query() {
       synchronized (Rooms.this) {
         List<Filter> all = filters.select(Filter::isKept);
-        all.addAll(Filters.limitSuspects(filters.select(Filter::isReady)));
+        all.addAll(filters.select(Filter::isReady));
         requested.clear();
         requested.addAll(all);
         refusals.clear();
