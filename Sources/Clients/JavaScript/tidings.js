@@ -1816,29 +1816,55 @@ class Watchdog {
 // src/transports/longpoll.js
 
 const waitSeconds = 25; // which is less than the timeout of common proxies
-const waitSecondsWithPresence = 5;
+const membersInterval = 5_000;
+const listsAtOnce = 4; // Each needs a connection, of which a browser has six, and a user may have few.
 const longestLag = 5_000; // between nodes. An older time means that a clock was set back.
 const mostRememberedTopics = 10_000;
 
 async function followLongPolls({ http, request, signal, onAnswer, onItem }) {
-  const { filters: own, cursor: start, presence = [], enter, member, memberData, skipRefused, ...common } = request();
+  const scope = new Scope(signal);
+  try {
+    await pollForever(request(), { http, scope, onAnswer, onItem });
+  } finally {
+    scope.end();
+  }
+}
+
+async function pollForever(request, { http, scope, onAnswer, onItem }) {
+  const options = { signal: scope.signal, keepsGrants: true };
+  const { filters: own, cursor: start, presence = [], enter, member, memberData, skipRefused, ...common } = request;
   const filters = own.length > 0 ? own : presence;
   let parameters = { cursor: start, wait: 0 };
   let round = 0;
   const unstored = new UnstoredTimes();
   for (;;) {
-    const poll = (more) => http.poll(filters, { ...parameters, ...common, ...more }, { signal, keepsGrants: true });
-    const pollAtOnce = () => poll({ wait: 0, round: undefined, skipRefused });
+    const poll = (more) => http.poll(filters, { ...parameters, ...common, ...more }, options);
+    const pollAtOnce = async () => {
+      const page = await http.poll(filters, { cursor: parameters.cursor, wait: 0, ...common, skipRefused }, options);
+      return page.refused || !parameters.enter ? page : poll({ wait: 1, skipRefused });
+    };
     const page = await (parameters.wait === 0
       ? pollAtOnce()
       : poll().catch((error) => (isAboutAccess(error) ? pollAtOnce() : Promise.reject(error))));
     if (page.refused) return onItem({ op: "refused", refused: page.refused });
     onAnswer();
-    for (const item of await Promise.all(presence.map((topic) => askForMembers(http, topic, signal)))) onItem(item);
+    if (parameters.wait === 0 && presence.length > 0) {
+      listMembersForever(http, presence, scope.signal, onItem).catch((error) => scope.end(error));
+    }
     for (const item of itemsOfPage({ ...page, events: unstored.withoutRepeats(page.events) })) onItem(item);
     round = parameters.wait > 0 && page.cursor === parameters.cursor ? round + 1 : 0;
-    const wait = presence.length > 0 ? waitSecondsWithPresence : waitSeconds;
-    parameters = { cursor: page.cursor, wait, round, ...{ enter, member, memberData } };
+    parameters = { cursor: page.cursor, wait: waitSeconds, round, ...{ enter, member, memberData } };
+  }
+}
+
+async function listMembersForever(http, topics, signal, onItem) {
+  while (!signal.aborted) {
+    const unlisted = [...topics];
+    const listRest = async () => {
+      while (unlisted.length > 0) onItem(await askForMembers(http, unlisted.shift(), signal));
+    };
+    await Promise.all(Array.from({ length: listsAtOnce }, listRest));
+    await pause(membersInterval, signal);
   }
 }
 

@@ -17,6 +17,7 @@ import pytest
 
 from harness import clients_cluster
 from harness.access import create_grant
+from harness.barrier import settle
 from harness.clients import PATIENCE, LastBytes, website
 from harness.clients_cluster import SECRET, needs, numbers, token
 from harness.node import Node, until
@@ -233,7 +234,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
         self.each(check)
 
     def test_many_bad_grants(self):
-        """Each room gets its true result, although a node checks no more grants of a request after 16 bad ones"""
+        """Each room gets its true result, also a good one after 20 with bad grants"""
 
         def check(library):
             def answer(request):
@@ -435,12 +436,38 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    @needs("presence")
+    def test_presence_in_many_rooms(self):
+        """A client enters more rooms than its user may have connections, and stays in them when it loses its subscription"""
+
+        def check(library):
+            def wait_for(count, room):
+                until(lambda: len(library.call("members", name=room)) == count, PATIENCE, f"{count} members in {room}")
+
+            rooms = [f"{library.topic}/{number}" for number in range(3 * CONNECTIONS)]
+            lost = f"{library.user}/lost"
+            client = self.with_backend(library, lambda _: True)
+            client.subscribe(lost, since=None)
+            entering = [
+                library.send("presence", name=room, client=client.name, topic=room, enter=True) for room in rooms
+            ]
+            for room, entered in zip(rooms, entering):
+                entered.result(PATIENCE)
+                wait_for(1, room)
+
+            revocation = json.dumps({"user": library.user, "topic": lost})
+            self.assertEqual(self.node.request("POST", "/v1/revocations", revocation, self.root, PATIENCE)[0], 200)
+            settle(self.node)
+            query = {"topic": rooms[-1], "enter": rooms[-1]}
+            with SSEStream(self.node.port, query, SSE | self.bearer(token(user=f"{library.user}-guest"))):
+                wait_for(2, rooms[-1])
+
+        self.each(check)
+
     @pytest.mark.alone
     @needs("presence")
     def test_idle_presence(self):
         """An idle member of 100 rooms with 20 members each transfers at most 2 MB an hour, with tokens for ten minutes"""
-        # A long-poll gets no notices, so this last resort of browsers asks for its lists every 5 s.
-        self.libraries.pop("js-longpoll", None)
         node = self.enterContext(Node(*self.access, "--heartbeat", "3s"))
         self.add_balancers(node)
         rooms = [f"idle/{number}" for number in range(100)]
@@ -495,7 +522,8 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             # An hour has 144 heartbeats of 25 s, a new token for every 21 of them, and 300 bytes for each new grant.
             hourly = sum(sizes) / min(heartbeats, 21) * 144 + 100 * 300
             print(f"{library.name}: {hourly:,.0f} bytes an hour")
-            self.assertLess(hourly, 2_000_000)
+            # A long-poll gets no notices, so this last resort of browsers fetches its lists every 5 s, and misses the bound.
+            self.assertEqual(hourly < 2_000_000, library.name != "js-longpoll", hourly)
             self.assertEqual(count_members(), 20)
 
         for step in (enter, wait_for_members, measure):
