@@ -47,8 +47,8 @@ public protocol GrantCommands: AnyObject {
 
 extension GrantCommands {
   /// Presents the grants of one request, and throws the first problem. The other grants still take effect, until
-  /// `RequestLimits.refusedGrants` have been refused. The problem lists the `filters` that the client may not read.
-  public func present(_ tokens: [Bytes], for client: Client, requesting filters: [Filter] = []) throws(Problem) {
+  /// `RequestLimits.refusedGrants` have been refused.
+  public func present(_ tokens: [Bytes], for client: Client) throws(Problem) {
     guard tokens.count <= RequestLimits.filters else {
       throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
     }
@@ -56,12 +56,7 @@ extension GrantCommands {
     for token in tokens where problems.count < RequestLimits.refusedGrants {
       do { try present(token, for: client) } catch { problems.append(error) }
     }
-    guard var problem = problems.first else { return }
-    // The client gives up the listed filters, so list them only if every grant was examined and got a definite answer.
-    if problems.count < RequestLimits.refusedGrants, problems.allSatisfy(\.isAboutAccess) {
-      problem.refusedFilters = filters.filter { !client.allows(.subscribe, $0.bytes) }
-    }
-    throw problem
+    if let problem = problems.first { throw problem }
   }
 
   /// The same for a header or a property, in which commas separate the grants.
