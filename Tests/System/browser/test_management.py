@@ -25,7 +25,7 @@ EVERY_PAGE = {
     "tree": "plant/",
     "presence": "Nobody is present",
     "topic?name=plant/1": "Show more",
-    "history?name=plant/1": "Position",
+    "history?name=plant/1": "report",
     "clients": "pump",
     "device?name=pump": "forbidden",
     "devices": "1 online",

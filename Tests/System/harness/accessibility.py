@@ -40,6 +40,8 @@ def violations(page, schemes=("light", "dark")):
         page.evaluate(axe_core() + "\n;true")
     found = []
     for scheme in schemes:
-        page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+        # Otherwise the contrast of a new message would depend on how far its highlight has faded.
+        media = {"prefers-color-scheme": scheme, "prefers-reduced-motion": "reduce"}
+        page.call("Emulation.setEmulatedMedia", features=[{"name": name, "value": media[name]} for name in media])
         found += [f"{scheme}: {violation}" for violation in page.run(CHECK)]
     return found
