@@ -2447,6 +2447,7 @@ class Session {
       registry.dispatcher.receivePage(page, reader);
       return page;
     } catch (error) {
+      throwIfAborted(signal);
       if (!(error instanceof RefusedError)) throw error;
       registry.refuseWhole(reader, error);
     }
@@ -2695,6 +2696,8 @@ class RequestSession extends Session {
   #requestOf(part) {
     const { registry, options, grants } = this.context;
     const readers = part.readers.filter((reader) => !reader.isStopped);
+    if (readers.length === 0 && part.rooms.length === 0) this.#replace(part);
+    throwIfAborted(part.scope.signal);
     const { filters, cursor } = registry.dispatcher.requestFor(readers);
     const presence = filtersOf(part.rooms);
     const enter = filtersOf(part.rooms.filter((room) => room.isEntered));

@@ -1,4 +1,4 @@
-"""Subscriptions of the JavaScript package come and go on an open WebSocket."""
+"""Subscriptions of the JavaScript package come and go on an open WebSocket or event stream."""
 
 import json
 import unittest
@@ -178,6 +178,55 @@ class JoiningTests(unittest.TestCase):
           return polling.status.state;"""),
             "closed",
         )
+
+    def connect_with_held_start(self):
+        """`streaming` uses SSE, and `answerStream(url)` can replace the node's answer. The first poll for `held` waits for `release()`."""
+        self.js.run("""
+          const send = fetch;
+          Object.assign(globalThis, { streams: [], ended: [], isHeld: false, answerStream: () => null });
+          globalThis.fetch = (url, init) => {
+            const topics = new URL(url).searchParams.getAll("topic");
+            if (init.headers.Accept?.startsWith("text/event-stream")) return streams.push(topics), answerStream(topics) ?? send(url, init);
+            if (topics[0] !== "held" || isHeld) return send(url, init);
+            isHeld = true;
+            return new Promise((resolve, reject) => {
+              globalThis.release = () => resolve(send(url, init));
+              init.signal.addEventListener("abort", () => reject(init.signal.reason));
+            });
+          };
+          globalThis.streaming = connect(client.base, { transports: ["sse"], onError: ({ topics }) => ended.push(...topics) });
+        """)
+        self.addCleanup(self.js.run, "streaming.close()")
+
+    def test_refused_stream(self):
+        """JavaScript: an event stream that is refused ends its own subscriptions, and not one that is starting meanwhile"""
+        self.connect_with_held_start()
+        self.js.run("streaming.subscribe('first', () => {})")
+        self.js.until("streaming.status.state === 'live'")
+        self.js.run("""
+          answerStream = (topics) => topics.includes("second") ? Response.json({ detail: "No." }, { status: 400 }) : null;
+          globalThis.starting = streaming.subscribe("held", () => {});
+          streaming.subscribe("second", () => {});
+        """)
+        self.js.until("starting.cursor !== null || starting.ended")
+        self.assertEqual(self.js.run("return ended.sort()"), ["first", "second"])
+
+    def test_stream_without_subscriptions(self):
+        """JavaScript: an event stream is not opened again when its last subscription has ended"""
+        self.connect_with_held_start()
+        self.js.run("""
+          const body = new ReadableStream({ start: (controller) => { globalThis.node = controller; } });
+          answerStream = () => streams.length === 1 ? new Response(body, { headers: { "Content-Type": "text/event-stream" } }) : null;
+          globalThis.say = (name) => node.enqueue(new TextEncoder().encode(`event: tidings.${name}\\ndata: {}\\n\\n`));
+          say("live");
+          globalThis.first = streaming.subscribe("first", () => {});
+        """)
+        self.js.until("streaming.status.state === 'live'")
+        self.js.run("streaming.subscribe('held', () => {})")
+        self.js.until("isHeld")
+        self.js.run("first.unsubscribe(); say('reconnect'); node.close(); release()")
+        self.js.until("streams.length > 1")
+        self.assertEqual(self.js.run("return [streams.slice(0, 2), ended]"), [[["first"], ["held"]], []])
 
     def test_many(self):
         """JavaScript: 600 subscriptions that are opened and closed at once do not make the node close the WebSocket"""

@@ -10,6 +10,7 @@ const clients = {};
 const stoppers = {};
 const pages = {};
 let items = [];
+let failure;
 
 const noteEvent = (name) => (event) => items.push([name, { text: event.data }]);
 const noteGap = (name) => (gap) => items.push([name, { gap: gap.reason, topics: gap.topics }]);
@@ -55,7 +56,10 @@ window.oracle = {
     const apply = (texts, { data }) =>
       Number.parseInt(texts.at(-1), 10) >= Number.parseInt(data, 10) ? texts : [...texts, data];
     render(() => {
-      pages[`useLoaded ${topic}`] = useLoaded(clients[client], topic, { load, apply }).data ?? [];
+      const { data = [], error } = useLoaded(clients[client], topic, { load, apply });
+      // The story then fails at once and with the reason, instead of with a stale page at its end.
+      if (error && error.name !== "UnavailableError") failure ??= `useLoaded ${topic}: ${error.message}`;
+      pages[`useLoaded ${topic}`] = data;
     });
   },
 
@@ -90,6 +94,7 @@ window.oracle = {
 
   /** Returns what has arrived since the last call. */
   collect() {
+    if (failure) throw new Error(failure);
     const arrived = items;
     items = [];
     return arrived;

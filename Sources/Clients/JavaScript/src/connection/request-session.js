@@ -219,6 +219,9 @@ export class RequestSession extends Session {
   #requestOf(part) {
     const { registry, options, grants } = this.context;
     const readers = part.readers.filter((reader) => !reader.isStopped);
+    // An event stream continues with a new request, and all its readers may have stopped since the last one.
+    if (readers.length === 0 && part.rooms.length === 0) this.#replace(part);
+    throwIfAborted(part.scope.signal);
     const { filters, cursor } = registry.dispatcher.requestFor(readers);
     const presence = filtersOf(part.rooms);
     const enter = filtersOf(part.rooms.filter((room) => room.isEntered));

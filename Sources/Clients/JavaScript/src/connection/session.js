@@ -111,6 +111,8 @@ export class Session {
       registry.dispatcher.receivePage(page, reader);
       return page;
     } catch (error) {
+      // The session may have ended with the refusal of another request, which says nothing about this reader.
+      throwIfAborted(signal);
       if (!(error instanceof RefusedError)) throw error;
       registry.refuseWhole(reader, error);
     }
