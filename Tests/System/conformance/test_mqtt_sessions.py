@@ -93,14 +93,16 @@ class Sessions(MQTTTest):
 
     def test_expires(self):
         """A session ends after its expiry interval [MQTT-3.1.2-23]"""
+        self.client("mayfly", clean=False, session_expiry=1).close()
 
-        def is_gone_after_its_interval():
-            self.client("mayfly", clean=False, session_expiry=1).close()
-            time.sleep(1.3)
-            return not self.client("mayfly", clean=False, session_expiry=1).connack.present
+        def has_begun_to_expire():
+            status, _, body = self.node.get("/v1/devices/mayfly")
+            return status == 404 or "expiresAt" in json.loads(body).get("session", {})
 
-        # The interval begins when the node has stored the disconnect. A busy machine can need more than the spare 0.3 s for that.
-        until(is_gone_after_its_interval, 30, "the session to expire")
+        # The interval begins when the node has stored the disconnect.
+        until(has_begun_to_expire, 30, "the node to store the disconnect")
+        time.sleep(1.3)
+        self.assertEqual(self.client("mayfly", clean=False, session_expiry=1).connack.present, 0)
 
     def test_missed(self):
         """QoS 1 and 2 messages that a disconnected client missed are delivered after it reconnects, in order and once [MQTT-3.1.2-4 of 3.1.1] [MQTT-4.5.0-1]"""
