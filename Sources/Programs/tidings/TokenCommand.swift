@@ -89,6 +89,14 @@ enum TokenCommand {
         do throws(TopicError) { _ = try FilterTemplate(filter) } catch {
           throw UsageError("--\(verb) \(filter): \(error)")
         }
+        // A script that writes 'users/$name/#' would let the user '+' read the topics of all users.
+        if let user = arguments.text("user"), user.utf8.contains(where: { "/+#".utf8.contains($0) }),
+          Array(filter.utf8).firstRange(of: Array(user.utf8)) != nil
+        {
+          throw UsageError(
+            "the user name '\(user)' contains '/', '+' or '#', so --\(verb) \(filter) could match the topics of other users",
+            hint: "use an ID without these characters")
+        }
       }
     }
     return Bytes.object { json in
