@@ -25,6 +25,8 @@ public struct BrokerSettings: Sendable {
   /// Changes the sizes and times of replicas that no option sets.
   package var adjustReplica: @Sendable (inout ReplicaSettings) -> Void = { _ in }
   package var observer: (any BrokerObserver)?
+  /// See `ReplicaSettings.noteApplying`.
+  public var noteApplying: @Sendable ((position: Position, time: WallTime)?) -> Void = { _ in }
 
   /// The edge on the same event loop.
   public var ownEdge = EdgeLoopID(0)

@@ -69,6 +69,7 @@ final class HostedShard {
     replicaSettings.isClustered = settings.isClustered
     replicaSettings.features = settings.features
     replicaSettings.reportsCommits = settings.observer != nil
+    replicaSettings.noteApplying = settings.noteApplying
     replicaSettings.largestStateInTurn = Self.largestStateInTurn
     replicaSettings.prepareSnapshot = { directory.prepare($0) }
     settings.adjustReplica(&replicaSettings)

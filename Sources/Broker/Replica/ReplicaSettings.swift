@@ -87,6 +87,9 @@ public struct ReplicaSettings: Sendable {
   /// The time between two requests of a damaged replica to be repaired.
   public var repairRequestInterval = TimeSpan.seconds(1)
 
+  /// Is called before each entry is applied, on the thread that applies it, and with nil after the last one.
+  public var noteApplying: @Sendable ((position: Position, time: WallTime)?) -> Void = { _ in }
+
   /// Whether the output contains the committed entries, for tests that check them.
   package var reportsCommits = false
 

@@ -15,6 +15,8 @@ public protocol Host: Sendable {
   var files: any FileSystem { get }
   var logOutput: any LogOutput { get }
   var processID: Int { get }
+  /// Names the entry of a shard's log that the calling thread is applying, for the report of a crash; nil afterwards.
+  var noteApplying: @Sendable ((position: Position, time: WallTime)?) -> Void { get }
   /// Loads what protects the node's connections: its certificates, if the configuration names any.
   func connections(for configuration: NodeConfiguration, secret: ClusterSecret) throws(UsageError) -> any Connections
   /// Checks the URL, but does not connect yet.

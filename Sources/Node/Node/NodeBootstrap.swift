@@ -266,6 +266,7 @@ final class NodeBootstrap {
       formationRecord: record, earlierBrokerCount: configuration.isClustered ? state.brokerCount : 0,
       servedCluster: servedCluster)
     var broker = NodeBootstrap.brokerSettings(configuration)
+    broker.noteApplying = host.noteApplying
     let shards = cluster == nil ? configuration.shardMap : state.shardMap
     broker.shardMap = shards
     broker.memoryBytes = configuration.memoryBytes

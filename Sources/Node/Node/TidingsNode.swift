@@ -1,7 +1,7 @@
 public import Configuration
 internal import Core
 public import Hosting
-internal import Logging
+public import Logging
 
 /// One Tidings node. It reaches the world only through its `Host`, so the program and the simulator run the same node.
 ///
@@ -27,6 +27,8 @@ public final class TidingsNode {
     log = Log(level: configuration.logLevel, format: configuration.logFormat, to: host.logOutput, on: host.machine)
     for notice in configuration.notices { log.warning("configuration", notice) }
   }
+
+  public var logFormat: LogFormat { log.format }
 
   /// Does the work of the main thread: starts the node, loads changed files, and stops it. Call this for each signal,
   /// and some ten times a second. Returns the exit code when the process must end.

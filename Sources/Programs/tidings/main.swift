@@ -1,6 +1,7 @@
 import Commands
 import Configuration
 import Glibc
+import Linux
 import Node
 
 // Nobody should measure or ship the quick build by mistake.
@@ -24,6 +25,8 @@ private let commands = CommandTable(
       AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert", "open"],
       AccessCommand.run),
   ])
+
+CrashReport.install(version: version)
 
 // Other threads may still be running. `exit` would let OpenSSL free what they use. No output waits in the buffers of
 // the C library.

@@ -1,3 +1,4 @@
+internal import CLinux
 import Glibc
 public import Hosting
 
@@ -13,8 +14,7 @@ public struct POSIXThread: Sendable {
     let failure = pthread_create(
       &handle, nil,
       { argument in
-        guard let argument else { return nil }
-        Unmanaged<Start>.fromOpaque(argument).takeRetainedValue().run()
+        tidings_crash_run_thread({ Unmanaged<Start>.fromOpaque($0!).takeRetainedValue().run() }, argument)
         return nil
       }, start.toOpaque())
     guard failure == 0 else {

@@ -1,6 +1,6 @@
 internal import OutgoingHTTP
 public import Configuration
-internal import Core
+public import Core
 public import Disks
 public import EdgeKit
 internal import Glibc
@@ -23,6 +23,7 @@ public struct LinuxHost: Host {
   public let files: any FileSystem = LinuxFiles()
   public let logOutput: any LogOutput = LogDescriptor(2)
   public var processID: Int { Int(getpid()) }
+  public let noteApplying: @Sendable ((position: Position, time: WallTime)?) -> Void = { CrashReport.noteApplying($0) }
 
   public init() {}
 
@@ -31,6 +32,7 @@ public struct LinuxHost: Host {
     let signals = try SignalSource.open()
     _ = try SystemResources.raiseDescriptorLimit()
     let node = TidingsNode(configuration, host: self)
+    if node.logFormat == .json { CrashReport.useJSON() }
     var code = node.step(nil)
     while true {
       if let code { return code }

@@ -149,6 +149,7 @@ private struct LogReplay {
   /// The applied entries, if `reportsCommits` is set.
   private(set) var commits: [Bytes] = []
   private let reportsCommits: Bool
+  private let marker: EntryMarker
   private let node: NodeID
   private let committed: Offset
   private let inherited: Offset
@@ -160,6 +161,7 @@ private struct LogReplay {
     state = ShardState(tables: settings.emptyTables)
     node = settings.node
     reportsCommits = settings.reportsCommits
+    marker = EntryMarker(settings)
     committed = opening.committed
     inherited = settings.inherited
     tail = RecentTail(limit: settings.recentTailBytes)
@@ -226,9 +228,11 @@ private struct LogReplay {
   }
 
   private mutating func apply(_ appended: PendingAppend) throws(ReplicaOpenError) {
-    let child = appended.isSplit ? UnbornChild(of: state, at: appended) : nil
+    let child = appended.isSplit ? UnbornChild(of: state, at: appended, marker: marker) : nil
     let problem: ShardStateError? = appended.bytes.withUnsafeBytes { memory in
+      defer { marker.clear() }
       for entry in RecordSequence(trusting: memory) where entry.offset > state.applied {
+        marker.mark(entry)
         do throws(ShardStateError) {
           try state.apply(entry, outcomes: &outcomes)
         } catch { return error }

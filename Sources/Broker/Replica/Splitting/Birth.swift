@@ -9,17 +9,19 @@ struct UnbornChild: @unchecked Sendable {
   let split: ShardSplit
   private let entry: Bytes
   private let parent: ShardState
+  private let marker: EntryMarker
   /// Computes the child's part of a large state, in parallel with the parent's part. Only the event loop may use this.
   private var computation: Computation<ShardState?>?
   private var computed: ShardState?
 
   /// Nil unless the next entry for this state is the split.
-  init?(of parent: ShardState, at appended: PendingAppend) {
+  init?(of parent: ShardState, at appended: PendingAppend, marker: EntryMarker) {
     guard appended.last == parent.applied.next,
       let split = appended.bytes.withUnsafeBytes({ ShardSplit(in: RecordView(trusting: $0.baseAddress!)) })
     else { return nil }
     self.split = split
     self.parent = parent
+    self.marker = marker
     entry = appended.bytes
   }
 
@@ -29,16 +31,14 @@ struct UnbornChild: @unchecked Sendable {
   func makeParentState() -> ShardState? {
     var state = parent
     var outcomes: [CommandOutcome] = []
-    let applied: Void? = entry.withUnsafeBytes {
-      try? state.apply(RecordView(trusting: $0.baseAddress!), outcomes: &outcomes)
-    }
+    let applied: Void? = marker.applying(entry) { try? state.apply($0, outcomes: &outcomes) }
     return applied.map { state }
   }
 
   /// The result is nil if the entry is invalid. Then the split is not applied.
   mutating func beginComputing() -> any BackgroundWork {
-    let work = Computation<ShardState?>(isForChild: true) { [parent, entry] in
-      entry.withUnsafeBytes { try? parent.child(applying: RecordView(trusting: $0.baseAddress!)) }
+    let work = Computation<ShardState?>(isForChild: true) { [parent, entry, marker] in
+      marker.applying(entry) { try? parent.child(applying: $0) }
     }
     computation = work
     return work
@@ -53,9 +53,8 @@ struct UnbornChild: @unchecked Sendable {
 
   func makeState() -> ShardState {
     if let computed { return computed }
-    return entry.withUnsafeBytes { memory in
-      do throws(ShardStateError) { return try parent.child(applying: RecordView(trusting: memory.baseAddress!)) } catch
-      {
+    return marker.applying(entry) { record in
+      do throws(ShardStateError) { return try parent.child(applying: record) } catch {
         preconditionFailure("the parent has applied the same entry: \(error)")
       }
     }

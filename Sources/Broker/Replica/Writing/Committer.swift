@@ -18,12 +18,14 @@ final class Committer {
   private let role: ReplicaRole
   private let service: ShardService
   private let splits: SplitController
+  private let marker: EntryMarker
 
   init(_ role: ReplicaRole, _ service: ShardService, _ splits: SplitController) {
     store = role.store
     self.role = role
     self.service = service
     self.splits = splits
+    marker = EntryMarker(role.settings)
   }
 
   private var answers: PendingAnswers { service.writer.answers }
@@ -54,7 +56,7 @@ final class Committer {
   /// Begins to compute the parent's half of the state, unless a received snapshot already contains the split.
   private func beginDivision() {
     assert(store.queue[0].first == store.queue[0].last, "a split must be alone in its append")
-    guard var child = UnbornChild(of: store.state, at: store.queue[0]) else { return }
+    guard var child = UnbornChild(of: store.state, at: store.queue[0], marker: marker) else { return }
     let half = store.compute { [child] in child.makeParentState() }
     if !half.isDone { store.backgroundWork.append(child.beginComputing()) }
     store.births.division = (child, half)
@@ -122,12 +124,14 @@ final class Committer {
     if hasFeeds { feeds.beginBatch() }
     let problem: ShardStateError? = bytes.withUnsafeBytes { memory in
       var at = 0
+      defer { marker.clear() }
       for entry in RecordSequence(trusting: memory) {
         if entry.offset <= store.state.applied {
           // A received snapshot, or the computed state, already contains this entry.
           at += entry.length
           continue
         }
+        marker.mark(entry)
         do throws(ShardStateError) {
           try store.state.apply(entry, outcomes: &answers.outcomes)
         } catch { return error }

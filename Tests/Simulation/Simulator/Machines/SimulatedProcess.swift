@@ -152,6 +152,7 @@ extension SimulatedProcess: Host, LogOutput, Connections {
   var machine: any Machine { self }
   var files: any FileSystem { SimulatedFileSystem(disk: computer.disk, operatorFiles: cluster.operatorFiles) }
   var logOutput: any LogOutput { self }
+  var noteApplying: @Sendable ((position: Position, time: WallTime)?) -> Void { { _ in } }
   var isTerminal: Bool { true }
   var certificates: (any Certificates)? { nil }
 
