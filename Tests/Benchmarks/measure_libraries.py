@@ -32,13 +32,13 @@ import asyncio, json, secrets, sys, time
 DATA = "x" * 100
 
 async def with_tidings(url):
-    import httpx, tidings
+    import aiohttp, tidings
 
-    client, http = tidings.AsyncClient(url), httpx.AsyncClient(timeout=60)
+    client, http = tidings.AsyncClient(url), aiohttp.ClientSession()
 
     async def by_hand(topics):
         events = [{"topic": topic, "key": secrets.token_hex(16), "data": DATA} for topic in topics]
-        assert (await http.post(f"{url}/v1/publish", json=events)).json()["failed"] == 0
+        assert (await (await http.post(f"{url}/v1/publish", json=events)).json())["failed"] == 0
 
     return lambda topic: client.enqueue(topic, DATA), by_hand
 

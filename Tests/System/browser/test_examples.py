@@ -453,7 +453,7 @@ class ExampleTests(BrowserTestCase):
     @pytest.mark.slow
     def test_unseen_messages(self):
         """Unseen messages: a reader gets no push, and a silent phone and an absent user each get one that only they can decrypt"""
-        python = tools.installed("pywebpush", "pywebpush==2.5.0", "httpx==0.29.0") / "bin" / "python"
+        python = tools.installed("pywebpush", "pywebpush==2.5.0", "aiohttp==3.14.5") / "bin" / "python"
         with Example("unseen-messages") as example, PushService(python) as service:
             program = example.directory / "notify.py"
             program.write_text(re.sub(r'r"https://.*"', f'"{service.url}/"', program.read_text()))

@@ -18,7 +18,13 @@ from harness.javascript import NodeJS
 from harness.node import ROOT, Node, free_port, until
 from harness.python_client import PATIENCE, tidings
 
-REQUIREMENTS = ("pydantic-ai-slim[ag-ui]==2.86.0", "httpx==0.29.0", "fastapi==0.168.5", "uvicorn==0.58.0")
+REQUIREMENTS = (
+    "pydantic-ai-slim[ag-ui]==2.86.0",
+    "aiohttp==3.14.5",
+    "httpx==0.29.0",
+    "fastapi==0.168.5",
+    "uvicorn==0.58.0",
+)
 SECRET = secrets.token_hex(32)
 COUNTED = "".join(f"{number} é " for number in range(150))
 WHOLE = ["Forty-two.", "finished"]

@@ -21,7 +21,14 @@ from harness import tools
 from harness.node_test import NodeTest
 from harness.python_client import PATIENCE, data, serve, take, tidings
 
-REQUIREMENTS = ("openai==3.74.1", "anthropic==2.24.0", "httpx==0.29.0", "fastapi==0.168.5", "uvicorn==0.58.0")
+REQUIREMENTS = (
+    "openai==3.74.1",
+    "anthropic==2.24.0",
+    "aiohttp==3.14.5",
+    "httpx==0.29.0",
+    "fastapi==0.168.5",
+    "uvicorn==0.58.0",
+)
 WORDS = ["Six times ", "", "seven ", "is ", "42 – of course."]
 ANSWER = "".join(WORDS)
 

@@ -10,7 +10,7 @@ import socket
 import subprocess
 import urllib.parse
 
-import httpx
+import aiohttp
 import pytest
 
 from harness import http2
@@ -313,15 +313,14 @@ def test_repeated_names(node):
 
 
 def test_python_callers(node, monkeypatch):
-    """A request that callers share does not have the trace of the first one, if httpx is instrumented"""
+    """A request that callers share does not have the trace of the first one, if aiohttp is instrumented"""
     user = contextvars.ContextVar("user", default=None)
-    send = httpx.AsyncHTTPTransport.handle_async_request
+    send = aiohttp.ClientSession.request
 
-    async def instrumented(transport, request):
-        request.headers["baggage"] = f"user={user.get()}"
-        return await send(transport, request)
+    def instrumented(session, *arguments, headers, **options):
+        return send(session, *arguments, headers=headers | {"baggage": f"user={user.get()}"}, **options)
 
-    monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", instrumented)
+    monkeypatch.setattr(aiohttp.ClientSession, "request", instrumented)
 
     async def publish(client, name):
         user.set(name)

@@ -2,10 +2,10 @@
 
 import asyncio
 import contextlib
+import inspect
 import queue
+import types
 import unittest.mock
-
-import httpx
 
 from harness.node_test import NodeTest
 from harness.python_client import PATIENCE, tidings
@@ -17,12 +17,15 @@ def run(coroutine):
 
 @contextlib.asynccontextmanager
 async def answered_by(handler, **options):
-    """Yields a client whose requests go to a function, which can answer in an exact pass of the event loop."""
-    pool = httpx.AsyncClient(transport=httpx.MockTransport(handler))
-    with unittest.mock.patch("httpx.AsyncClient", lambda **_: pool):
-        client = tidings.AsyncClient("http://127.0.0.1:1", **options)
-    async with client:
-        yield client
+    """Yields a client whose requests go to a function, which can return a status in an exact pass of the event loop."""
+
+    async def request(_, url, method, path, headers, body, *others):
+        status = handler(types.SimpleNamespace(headers=headers, body=body))
+        return tidings._http.Response(url, await status if inspect.isawaitable(status) else status, {})
+
+    with unittest.mock.patch("tidings._http.Connections.request", request):
+        async with tidings.AsyncClient("http://127.0.0.1:1", **options) as client:
+            yield client
 
 
 class RaceTests(NodeTest):
@@ -43,10 +46,10 @@ class RaceTests(NodeTest):
         async def main(passes):
             async def answer(request):
                 if request.headers["Authorization"] == "Bearer new":
-                    return httpx.Response(412)
+                    return 412
                 has_arrived.set()
                 await may_answer.wait()
-                return httpx.Response(401)
+                return 401
 
             has_arrived, may_answer, tokens = asyncio.Event(), asyncio.Event(), ["old"]
             async with answered_by(answer, token=lambda: tokens.pop() if tokens else "new") as client:
@@ -67,7 +70,7 @@ class RaceTests(NodeTest):
         """Python: a message that waits for room is not sent after an earlier one of its topic has an unknown outcome"""
 
         async def main():
-            answers = [httpx.Response(503), httpx.Response(401)]
+            answers = [503, 401]
             async with answered_by(lambda _: answers.pop(0)) as client:
                 first = client.enqueue("full", "first")
                 with self.assertRaises(tidings.NotSentError):
@@ -81,8 +84,8 @@ class RaceTests(NodeTest):
         """Python: an unstored message waits for the answer to a stored one before it, because it would overtake that"""
 
         def answer(request):
-            sizes.append(len(request.content.splitlines()))
-            return httpx.Response(412)
+            sizes.append(len(request.body.splitlines()))
+            return 412
 
         async def main():
             async with answered_by(answer) as client:
@@ -98,7 +101,7 @@ class RaceTests(NodeTest):
 
         def answer(request):
             sent_grants.append(request.headers["Tidings-Grant"])
-            return httpx.Response(403)
+            return 403
 
         async def main():
             answers = [{"a": "revoked", "b": "valid"}, {"b": "valid"}]

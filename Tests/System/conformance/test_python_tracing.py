@@ -9,7 +9,7 @@ from harness.clients import DRIVERS
 from harness.documents import PYTHON_CLIENT
 from harness.node import Node
 
-REQUIREMENTS = ("opentelemetry-sdk==1.46.1", "opentelemetry-instrumentation-httpx==0.67b1", "httpx==0.29.0")
+REQUIREMENTS = ("opentelemetry-sdk==1.46.1", "opentelemetry-instrumentation-aiohttp-client==0.67b1", "aiohttp==3.14.5")
 
 
 def test_trace_of_caller():

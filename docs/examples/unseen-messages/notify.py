@@ -8,9 +8,9 @@ import sys
 import time
 import urllib.parse
 
-import httpx
 import py_vapid
 import pywebpush
+import requests
 import tidings
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
@@ -31,7 +31,7 @@ def url_of(topic):
 
 
 def retained(topic):
-    response = httpx.get(url_of(topic))
+    response = requests.get(url_of(topic), timeout=10)
     if response.status_code == 404:
         return None
     response.raise_for_status()
@@ -61,7 +61,8 @@ def notify(job):
     except pywebpush.WebPushException as error:
         if error.response is None or error.response.status_code not in (404, 410):
             raise  # The job comes back later, and checks again whether the user has seen the message.
-        httpx.delete(url_of(f"devices/{user}")).raise_for_status()  # The user has withdrawn the permission.
+        # The user has withdrawn the permission.
+        requests.delete(url_of(f"devices/{user}"), timeout=10).raise_for_status()
         return print(f"{user} wants no more pushes", flush=True)
     print(f"pushed to {user}", flush=True)
 

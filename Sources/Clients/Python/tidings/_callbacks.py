@@ -4,21 +4,27 @@ import asyncio
 import concurrent.futures
 import contextvars
 import logging
+import sys
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, TypeVar
-
-import httpx
 
 from ._background import ThreadForEachCall
 from ._errors import UnavailableError
 
-NETWORK_ERRORS = (OSError, httpx.HTTPError)  # A function that raises one of these is called again.
+# By module, the base of its errors. Those of requests and urllib are an OSError.
+HTTP_ERRORS = {"aiohttp": "ClientError", "httpx": "HTTPError"}
 
 T = TypeVar("T")
 
 
 class _NoAnswerError(TimeoutError):
     pass
+
+
+def is_network_error(error: BaseException) -> bool:
+    """A function that raises such an error is called again. A library that nobody has imported cannot have raised it."""
+    bases = (getattr(sys.modules.get(module), name, OSError) for module, name in HTTP_ERRORS.items())
+    return isinstance(error, (OSError, *bases))
 
 
 async def call(function: Callable[..., Any], *arguments: object) -> Any:

@@ -185,7 +185,7 @@ class Encoded:
 
 
 def topic_path(topic: str) -> str:
-    # httpx would resolve the levels `.` and `..`, and reach another topic.
+    # A proxy would resolve the levels `.` and `..`, and reach another topic.
     levels = [
         level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")
     ]

@@ -4,7 +4,7 @@ import itertools
 import threading
 from collections.abc import Awaitable, Callable
 
-from ._callbacks import NETWORK_ERRORS, call, failure_of, within_deadline
+from ._callbacks import call, failure_of, is_network_error, within_deadline
 from ._errors import UnavailableError
 from ._messages import REVERTED, Gap, Message
 from ._subscription import AsyncSubscription
@@ -71,7 +71,9 @@ async def subscribe_after_load(
     while True:
         try:
             cursor = await transport.run(within_deadline("load", load(), timeout))
-        except (UnavailableError, *NETWORK_ERRORS) as error:
+        except Exception as error:
+            if not (isinstance(error, UnavailableError) or is_network_error(error)):
+                raise
             failure = failure_of("load", error)
         else:
             try:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Literal
 
-from ._callbacks import NETWORK_ERRORS, call, within_deadline
+from ._callbacks import call, is_network_error, within_deadline
 from ._filters import matches
 from ._tokens import Spawn, claims_of, renewal_time
 
@@ -97,7 +97,7 @@ class GrantCache:
             answer = await within_deadline("grants", call(self._function, list(topics)), self._timeout) or {}
         except Exception as error:
             self._suspect(topics)
-            if asking.requests > 1 and len(topics) > 1 and not isinstance(error, NETWORK_ERRORS):
+            if asking.requests > 1 and len(topics) > 1 and not is_network_error(error):
                 raise SharedCallError(repr(error)) from error
             raise
         finally:

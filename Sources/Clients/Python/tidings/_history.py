@@ -3,8 +3,7 @@
 import urllib.parse
 from typing import Any
 
-import httpx
-
+from ._http import Response
 from ._errors import PositionGoneError
 from ._messages import CLOSED, Message, decode_json, decode_message, parse_cursor
 from ._transport import Transport
@@ -40,11 +39,11 @@ async def delete_topic(transport: Transport, topic: str) -> bool:
     return await transport.request("DELETE", f"/v1/streams/{urllib.parse.quote(topic, safe='')}", _was_present)
 
 
-def _was_present(response: httpx.Response) -> bool:
-    return {204: True, 404: False, 410: False}[response.status_code]
+def _was_present(response: Response) -> bool:
+    return {204: True, 404: False, 410: False}[response.status]
 
 
-def _decode(response: httpx.Response) -> tuple[list[Message], str | None]:
+def _decode(response: Response) -> tuple[list[Message], str | None]:
     page: dict[str, Any] = decode_json(response)
     cluster = parse_cursor(page["cursor"])[0] if page["events"] else ""
     return [

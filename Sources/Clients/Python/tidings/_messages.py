@@ -8,8 +8,7 @@ import re
 import string
 from typing import Any
 
-import httpx
-
+from ._http import Response
 from ._errors import TidingsError
 from ._transport import refusals_of
 
@@ -116,7 +115,7 @@ class Snapshot:
         return source == own and row <= last_row and 0 < transaction < end and end - transaction not in unfinished
 
 
-def decode_json(response: httpx.Response) -> Any:
+def decode_json(response: Response) -> Any:
     return parse_json(response.content)
 
 
@@ -135,9 +134,9 @@ def _int_or_infinity(digits: str) -> float:
         return float(digits)
 
 
-def decode_page(response: httpx.Response) -> Page:
+def decode_page(response: Response) -> Page:
     """Checks the whole response, so that a malformed one moves no cursor."""
-    is_empty = response.status_code == 204
+    is_empty = response.status == 204
     page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if is_empty else decode_json(response)
     parse_cursor(page["cursor"])
     events = [event for event in page["events"] if event.get("type") != STALE]
@@ -154,7 +153,7 @@ def decode_page(response: httpx.Response) -> Page:
         is_stale=len(events) < len(page["events"]),
         start=[*([start_gap] if start_gap else []), *(decode_message(event, "") for event in start.get("events", ()))],
         has_started=page.get("started", False),
-        refusals=refusals_of(str(response.url.join("/")).rstrip("/"), page) if "refused" in page else {},
+        refusals=refusals_of(response.url, page) if "refused" in page else {},
     )
 
 

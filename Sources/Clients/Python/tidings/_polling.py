@@ -1,4 +1,4 @@
-"""Lets the subscriptions of a client wait in one long-poll, because each connection makes all requests of httpx slower.
+"""Lets the subscriptions of a client wait in one long-poll, so that they need only one connection.
 
 A subscription reads alone until it has caught up, and then joins a shared poll. It leaves again whenever a response needs an answer of its own: a gap, a
 refusal or the end of a topic. So only the plain case is shared, and nobody waits for the old messages of another.

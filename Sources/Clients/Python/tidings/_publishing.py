@@ -16,8 +16,7 @@ import time
 from collections.abc import Coroutine, Hashable, Iterable
 from typing import Any
 
-import httpx
-
+from ._http import Response
 from ._drafts import Draft, Encoded, Published, decode_published
 from ._errors import (
     AddressError,
@@ -329,7 +328,7 @@ class _Outbox:
     # The requests
 
     def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-        # In the first caller's context, an instrumented httpx would give that caller's trace to the messages of all others.
+        # In the first caller's context, an instrumented aiohttp would give that caller's trace to the messages of all others.
         return contextvars.Context().run(lambda: self._transport.spawn(work))
 
     async def _send_all(self) -> None:
@@ -427,7 +426,7 @@ class _Outbox:
             self._handle_results(request, dict(zip(calls, results)), failure)
 
     async def _exchange(self, request: _Request, calls: list[_Call]) -> list[Result]:
-        def decode_batch(response: httpx.Response) -> list[Result]:
+        def decode_batch(response: Response) -> list[Result]:
             return [decode(result) for _, result in zip(calls, response.json()["results"], strict=True)]
 
         def decode(result: Any) -> Result:

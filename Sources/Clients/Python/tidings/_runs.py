@@ -6,8 +6,7 @@ import urllib.parse
 from collections.abc import AsyncGenerator
 from typing import Any, Literal
 
-import httpx
-
+from ._http import Response
 from ._errors import UnavailableError
 from ._messages import CLOSED, Gap, Message, decode_json, parse_cursor
 from ._subscription import AsyncSubscription
@@ -125,7 +124,7 @@ async def read_run(
 
 
 async def _may_be_stored(transport: Transport, topic: str) -> bool:
-    def decode(response: httpx.Response) -> bool:
+    def decode(response: Response) -> bool:
         # A shard without a leader may lack the newest messages.
         return bool(decode_json(response)["events"]) or "Tidings-Behind" in response.headers
 
@@ -135,7 +134,7 @@ async def _may_be_stored(transport: Transport, topic: str) -> bool:
 async def queued_at(transport: Transport, topic: str) -> str | None:
     """Returns the position of the topic's newest message, if that has the type `queued`."""
 
-    def decode(response: httpx.Response) -> str | None:
+    def decode(response: Response) -> str | None:
         if "Tidings-Behind" in response.headers:
             raise UnavailableError(f"The shard of {topic} has no leader.")
         return next(

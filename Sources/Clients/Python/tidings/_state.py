@@ -184,9 +184,8 @@ class AsyncState(Mapping[str, Any]):
 
     async def aclose(self) -> None:
         """Stops following the node. The values stay as they are."""
-        while not self._task.done():  # httpx can miss a cancellation while it connects.
-            self._task.cancel()
-            await asyncio.wait([self._task], timeout=0.1)
+        self._task.cancel()
+        await asyncio.wait([self._task])
 
     async def __aenter__(self) -> "AsyncState":
         return self

@@ -17,7 +17,7 @@ def with_trace(properties: Mapping[str, str | Sequence[str]]) -> Mapping[str, st
 
 
 def untraced() -> contextlib.AbstractContextManager[object]:
-    """Keeps an instrumented httpx from starting a trace for a request, which a node gives to all messages without one."""
+    """Keeps an instrumented aiohttp from starting a trace for a request, which a node gives to all messages without one."""
     instrumentation = sys.modules.get("opentelemetry.instrumentation.utils")
     suppress = getattr(instrumentation, "suppress_instrumentation", contextlib.nullcontext)
     return suppress()

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import dataclasses
-import functools
+import http.client
 import json
 import logging
 import math
@@ -13,9 +13,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
 from typing import Any, Literal, TypeVar
 
-import httpx
-
-from ._callbacks import NETWORK_ERRORS, failure_of, tell
+from ._callbacks import failure_of, is_network_error, tell
 from ._errors import (
     AddressError,
     AuthenticationError,
@@ -29,18 +27,20 @@ from ._errors import (
     UnavailableError,
 )
 from ._grants import Action, GrantCache, Grants, SharedCallError, needing_grants
-from ._sleep import SleepWatch, SleptError
+from ._http import Connections, Response, Stream, checked_url
+from ._sleep import SleptError
 from ._tokens import Token, TokenCache, as_list
 
 FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
 LONGEST_BACKOFF = 10
 LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minutes
 WARN_EVERY = 60  # seconds between two warnings about retries. The retries in between are logged at the level DEBUG
-MAX_REQUESTS = 4  # reads in flight, without shared polls. The time that httpx needs for a request grows with the square of its connections
+MAX_REQUESTS = 4  # reads in flight, without shared polls, so that a burst of calls does not open a connection for each
 LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, because its node or its shard may hang
 MAX_GRANT_WAIT = 1  # seconds for which running subscriptions wait for the grant of one of their filters
-OLD_POOL_LIFETIME = 5  # seconds after a sleep, in which the requests from before it have been answered or interrupted
+SILENCE = 35  # seconds that a stream may be silent beyond the client's timeout. A heartbeat comes every 25 s
 JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
+STREAM_HEADERS = JSON_HEADERS | {"Accept": "application/x-ndjson"}
 
 T = TypeVar("T")
 OnRetry = Callable[[TidingsError, float], object]
@@ -77,7 +77,7 @@ class Transport:
         grants: Grants | None,
         on_retry: OnRetry | None,
     ) -> None:
-        self._urls = [_checked_url(url) for url in as_list(urls)]
+        self._urls = [checked_url(url) for url in as_list(urls)]
         if not self._urls:
             raise AddressError("There is no address. Pass at least one, such as http://127.0.0.1:8080.")
         if token is not None and auth is not None:
@@ -89,14 +89,10 @@ class Transport:
         self._token = TokenCache(token, timeout, self.spawn) if callable(token) else token
         self._grants = GrantCache(grants, timeout, self.spawn) if grants else None
         self._on_retry = on_retry
-        self._timeout = timeout
         self.retry_for = retry_for
-        # With a limit here, requests that hang would block all others.
-        limits = httpx.Limits(max_connections=None, max_keepalive_connections=4 * MAX_REQUESTS)
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
-        self._create_pool = functools.partial(httpx.AsyncClient, auth=auth, verify=tls or True, limits=limits)
-        self._http = self._create_pool()
-        self._sleep_watch = SleepWatch(self._replace_connections)
+        self._connections = Connections(auth, tls, timeout)
+        self._sleep_watch = self._connections.watch
         self._current = 0
         self._warned_at = -math.inf
         self._has_reached_node = False
@@ -106,24 +102,10 @@ class Transport:
     async def close(self) -> None:
         self._is_closed = True
         while self._tasks:
-            # httpx can miss a cancellation while it connects.
             for task in self._tasks:
                 task.cancel()
             await asyncio.wait(self._tasks, timeout=0.1)
-        await self._http.aclose()
-
-    def _replace_connections(self) -> None:
-        """After a sleep, each idle connection could cost a request its whole timeout."""
-
-        async def close_later(pool: httpx.AsyncClient) -> None:
-            try:
-                await asyncio.sleep(OLD_POOL_LIFETIME)
-            finally:
-                await pool.aclose()
-
-        if not self._is_closed:
-            self.spawn(close_later(self._http))
-            self._http = self._create_pool()
+        await self._connections.close()
 
     def check_open(self) -> None:
         if self._is_closed:
@@ -142,7 +124,7 @@ class Transport:
         self,
         method: str,
         path: str,
-        decode: Callable[[httpx.Response], T],
+        decode: Callable[[Response], T],
         *,
         body: Mapping[str, object] | None = None,
         topics: Sequence[str] = (),
@@ -170,7 +152,7 @@ class Transport:
         credentials: Credentials,
         method: str,
         path: str,
-        decode: Callable[[httpx.Response], T],
+        decode: Callable[[Response], T],
         *,
         body: Mapping[str, object] | None = None,
         wait: float = 0,
@@ -181,6 +163,27 @@ class Transport:
             credentials = Credentials(credentials.token, ())
         encoded = b"" if body is None else json.dumps(body).encode()
         return await self.send(url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait)
+
+    async def open_stream(self, url: str, credentials: Credentials, query: Mapping[str, object]) -> Stream:
+        """Asks once for a stream of events."""
+
+        def checked(response: Response) -> Stream:
+            if not (response.stream and response.headers["Content-Type"].startswith(STREAM_HEADERS["Accept"])):
+                raise ValueError("This is not a stream of events.")
+            return response.stream
+
+        body = json.dumps(query).encode()
+        return await self.send(
+            url,
+            credentials,
+            "POST",
+            "/v1/events",
+            checked,
+            body=body,
+            headers=STREAM_HEADERS,
+            wait=SILENCE,
+            streams=True,
+        )
 
     @contextlib.asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
@@ -304,7 +307,7 @@ class Transport:
 
         async def sleep() -> None:
             with contextlib.suppress(SleptError):
-                async with self._sleep_watch.interrupting():
+                async with self._sleep_watch.waiting():
                     await asyncio.sleep(delay)
 
         self._report_retry(failure, delay)
@@ -351,7 +354,7 @@ class Transport:
             return await self.run(self._grants.get(topics))
         except Exception as error:
             self.check_open()
-            if isinstance(error, (*NETWORK_ERRORS, SharedCallError)):
+            if is_network_error(error) or isinstance(error, SharedCallError):
                 raise failure_of("grants", error) from error
             raise
 
@@ -373,8 +376,10 @@ class Transport:
             return self._token
         try:
             return await self.run(self._token.get())
-        except NETWORK_ERRORS as error:
-            raise failure_of("token", error) from error
+        except Exception as error:
+            if is_network_error(error):
+                raise failure_of("token", error) from error
+            raise
 
     async def send(
         self,
@@ -382,59 +387,34 @@ class Transport:
         credentials: Credentials,
         method: str,
         path: str,
-        decode: Callable[[httpx.Response], T],
+        decode: Callable[[Response], T],
         *,
         body: bytes,
         headers: Mapping[str, str],
         wait: float = 0,
         streams: bool = False,
     ) -> T:
-        """Makes one attempt. With `streams`, the caller reads the body of a successful response, and closes it."""
-        fields = {name.encode(): value.encode() for name, value in headers.items()}
+        """Makes one attempt. With `streams`, a successful response has a stream, which the caller must close."""
+        fields = dict(headers)
         if credentials.grants:
-            fields[b"Tidings-Grant"] = ",".join(grant.strip() for grant in credentials.grants).encode()
+            fields["Tidings-Grant"] = ",".join(grant.strip() for grant in credentials.grants)
         if (token := credentials.token) is not None:
             if not token.strip().isprintable():
                 raise AuthenticationError(
                     "The token contains a line break or another character that is not allowed in an HTTP header. Check it."
                 )
-            fields[b"Authorization"] = b"Bearer " + token.strip().encode()
-        timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
+            fields["Authorization"] = "Bearer " + token.strip()
+        response = await self._connections.request(url, method, path, fields, body, wait, streams)
         try:
-            async with self._sleep_watch.interrupting():
-                request = self._http.build_request(method, url + path, content=body, headers=fields, timeout=timeout)
-                response = await self._http.send(request, stream=streams)
-                if not response.is_success:
-                    await response.aread()
-        except SleptError:
-            error = UnavailableError(f"No answer from {url} since this process was suspended.")
-            error.outcome = "unknown"
-            raise error from None
-        except httpx.InvalidURL:
-            raise InvalidRequestError("The topic is too long. Use a shorter one.") from None
-        except httpx.LocalProtocolError:
-            # The original error could show the token.
-            raise InvalidRequestError(
-                "A key, type or token is empty, or contains a character that is not allowed in an HTTP header. Correct it."
-            ) from None
-        except (httpx.RequestError, OSError) as cause:
-            if "CERTIFICATE_VERIFY_FAILED" in str(cause) or "WRONG_VERSION_NUMBER" in str(cause):
-                raise AddressError(
-                    f"TLS with {url} has failed: {cause}. Check the address, or pass the node's CA in tls."
-                ) from cause
-            error = UnavailableError(f"No answer from {url}: {cause!r}.")
-            if not isinstance(cause, (httpx.ConnectError, httpx.ConnectTimeout)):
-                error.outcome = "unknown"
-            raise error from cause
-        try:
-            is_already_gone = method == "DELETE" and response.status_code in (404, 410) and _is_problem(response)
-            has_no_value = response.status_code == 404 and "Tidings-Head" in response.headers
+            is_already_gone = method == "DELETE" and response.status in (404, 410) and _is_problem(response)
+            has_no_value = response.status == 404 and "Tidings-Head" in response.headers
             if not (response.is_success or is_already_gone or has_no_value):
                 raise _error(url, path, response)
             result = decode(response)
         except (ValueError, LookupError, TypeError, AttributeError) as cause:
-            await response.aclose()
-            wrong = _not_a_node(url, response.status_code)
+            if response.stream:
+                response.stream.close()
+            wrong = _not_a_node(url, response.status)
             wrong.outcome = "unknown"
             raise wrong from cause
         self._has_reached_node = True
@@ -455,42 +435,24 @@ def is_beyond(failure: TidingsError, deadline: float) -> bool:
     return isinstance(failure, LimitError) and time.monotonic() + failure.retry_after > deadline
 
 
-def _checked_url(text: str) -> str:
-    try:
-        url = httpx.URL(text)
-        if (
-            url.scheme in ("http", "https")
-            and url.host
-            and not (url.userinfo or url.query or url.fragment)
-            and (url.port or 0) < 65536
-        ):
-            return text.rstrip("/")
-    except httpx.InvalidURL:
-        pass
-    # The message does not repeat the address, which may contain a password.
-    raise AddressError(
-        "An address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in token or auth."
-    )
-
-
 def _not_a_node(url: str, status: int) -> TidingsError:
     return AddressError(f"{url} answers with status {status}, but it is not a Tidings node. Check the address.")
 
 
-def _is_problem(response: httpx.Response) -> bool:
+def _is_problem(response: Response) -> bool:
     content_type: str = response.headers.get("Content-Type", "")
     return content_type.startswith("application/problem+json")
 
 
-def _error(url: str, path: str, response: httpx.Response) -> TidingsError:
+def _error(url: str, path: str, response: Response) -> TidingsError:
     """Returns the exception for a response of a node, or of a proxy in front of it."""
     problem = response.json() if _is_problem(response) else {}
-    return refusal(url, path, response.status_code, problem, response.headers.get("Retry-After", ""))
+    return refusal(url, path, response.status, problem, response.headers.get("Retry-After", ""))
 
 
 def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], header: str = "") -> TidingsError:
     """Returns the exception for a request, or for one message of a batch. Only a node sends a `problem`. `header` is Retry-After."""
-    detail = problem.get("detail") or f"{httpx.codes.get_reason_phrase(status)}."
+    detail = problem.get("detail") or f"{http.client.responses.get(status, '')}."
     error: TidingsError
     if status in (408, 425, 429) or (status >= 500 and status not in (501, 505)):
         error = UnavailableError(f"{url} answers with status {status}: {detail}")

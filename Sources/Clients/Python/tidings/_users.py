@@ -5,8 +5,7 @@ import datetime
 import urllib.parse
 from typing import Any
 
-import httpx
-
+from ._http import Response
 from ._transport import Transport
 
 MAX_MEMBERS = 1_000  # that a node lists in one answer
@@ -40,7 +39,7 @@ class Disconnected:
 
 
 async def members(transport: Transport, topic: str) -> Presence:
-    def decode(response: httpx.Response) -> Presence:
+    def decode(response: Response) -> Presence:
         result = response.json()
         found = (
             Member(each["id"], each.get("data"), datetime.datetime.fromisoformat(each["since"]))
@@ -71,7 +70,7 @@ async def _revoke(transport: Transport, **revocation: str) -> None:
 
 
 async def disconnect(transport: Transport, user: str) -> Disconnected:
-    def decode(response: httpx.Response) -> Disconnected:
+    def decode(response: Response) -> Disconnected:
         result = response.json()
         return Disconnected(result["disconnected"], tuple(result.get("missing", ())))
 

@@ -6,8 +6,7 @@ import email.utils
 import re
 import urllib.parse
 
-import httpx
-
+from ._http import Response
 from ._drafts import topic_path
 from ._errors import UnavailableError
 from ._messages import Message, parse_json, parse_ttl
@@ -27,7 +26,7 @@ class Current:
 
 
 async def get_value(transport: Transport, topic: str) -> Current:
-    def decode(response: httpx.Response) -> Current:
+    def decode(response: Response) -> Current:
         if "Tidings-Behind" in response.headers:
             raise UnavailableError(f"The shard of '{topic}' has no leader, so its value may be out of date.")
         return Current(_message(topic, response) if response.is_success else None, response.headers["Tidings-Head"])
@@ -35,7 +34,7 @@ async def get_value(transport: Transport, topic: str) -> Current:
     return await transport.request("GET", topic_path(topic), decode, topics=[topic])
 
 
-def _message(topic: str, response: httpx.Response) -> Message:
+def _message(topic: str, response: Response) -> Message:
     def header(name: str) -> bytes | None:
         value = response.headers.get(name)
         return None if value is None else urllib.parse.unquote_to_bytes(value)

@@ -4,7 +4,6 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
-import json
 import logging
 import math
 import operator
@@ -15,12 +14,11 @@ import urllib.parse
 from collections.abc import Callable, Coroutine
 from typing import Any
 
-import httpx
-
+from ._http import Response, Stream
 from ._errors import ConflictError, TidingsError, UnavailableError
 from ._handlers import Call, Handlers
 from ._messages import Message, decode_message, parse_json
-from ._transport import JSON_HEADERS, Credentials, Transport
+from ._transport import Credentials, Transport
 
 ACK_WAIT = 30
 ATTEMPTS = 10
@@ -34,14 +32,12 @@ ACK_PATIENCE = 0.25  # seconds for which acknowledgements wait for the answer to
 CANCEL_WITHIN = 1  # seconds after which a cancelled handler counts as stuck
 RECONNECT_WITHIN = 0.25  # seconds, while the worker has jobs. The group may keep them for only 2 s
 LONGEST_REASON = 500  # characters
-SILENCE = 35  # seconds that a stream may be silent beyond the client's timeout. A heartbeat comes every 25 s
 HEALTHY_STREAM = 10  # seconds after which the end of a stream no longer adds to the backoff
 LEAVE_WITHIN = 5  # seconds after which a worker that stops just closes its stream
 LEAVE_AGAIN = 0.25  # seconds. The request can arrive before the worker has joined
 NOT_JOBS = ("tidings.closed", "tidings.cleared")
-STREAM_HEADERS = JSON_HEADERS | {"Accept": "application/x-ndjson"}
 
-_Reader = Callable[[httpx.Response], None]
+_Reader = Callable[[Response], None]
 
 log = logging.getLogger("tidings")
 
@@ -161,12 +157,12 @@ class Worker:
         while not self._stopping.is_set():
             await self._has_places.wait()
             try:
-                response = await self._transport.retry(self._join, (), forever=True)
+                stream = await self._transport.retry(self._join, (), forever=True)
             except _NotJoiningError:
                 continue
             began = time.monotonic()
             self._spawn(self._adjust_limit())
-            failure = await self._read(response)
+            failure = await self._read(stream)
             self._release_waiting()
             # This keeps the jobs if joining takes long.
             self._transport.spawn(self._extend_all())
@@ -180,12 +176,7 @@ class Worker:
             elif failure or failures > 1:
                 await self._transport.back_off(failure or UnavailableError("The node has ended the stream."), failures)
 
-    async def _join(self, url: str, credentials: Credentials) -> httpx.Response:
-        def checked(response: httpx.Response) -> httpx.Response:
-            if not response.headers["Content-Type"].startswith(STREAM_HEADERS["Accept"]):
-                raise ValueError("This is not a stream of events.")
-            return response
-
+    async def _join(self, url: str, credentials: Credentials) -> Stream:
         if self._stopping.is_set() or not self._places:
             raise _NotJoiningError
         self._stream_id = secrets.token_hex(16)
@@ -200,41 +191,25 @@ class Worker:
             "attempts": self._options.attempts,
             "holding": [f"{job.position}:{job.attempt}:{job.topic}" for job in self._own_jobs()],
         }
-        body = json.dumps(parameters).encode()
         try:
-            return await self._transport.send(
-                url,
-                credentials,
-                "POST",
-                "/v1/events",
-                checked,
-                body=body,
-                headers=STREAM_HEADERS,
-                wait=SILENCE,
-                streams=True,
-            )
+            return await self._transport.open_stream(url, credentials, parameters)
         except TidingsError:
             self._stream_id = None
             raise
 
-    async def _read(self, response: httpx.Response) -> UnavailableError | None:
+    async def _read(self, stream: Stream) -> UnavailableError | None:
         """Returns why the stream has broken, or None if the node has ended it."""
-        pieces: list[bytes] = []  # of a line that has not ended
         try:
-            # `aiter_lines` would also divide a line at characters such as U+2028.
-            async for piece in response.aiter_bytes():
-                pieces.append(piece)
-                if b"\n" not in piece:
-                    continue
-                *lines, rest = b"".join(pieces).split(b"\n")
-                pieces = [rest]
-                for line in filter(None, lines):
+            while lines := await stream.read():
+                for line in lines:
                     self._handle(parse_json(line))
-        except (httpx.HTTPError, OSError, ValueError, LookupError) as cause:
-            return UnavailableError(f"The stream of the group '{self._group}' has broken: {cause!r}.")
+        except UnavailableError as error:
+            return error
+        except (ValueError, LookupError) as cause:
+            return UnavailableError(f"The stream of the group '{self._group}' has an invalid line: {cause!r}.")
         finally:
             self._stream_id = None
-            await response.aclose()
+            stream.close()
         return None
 
     def _handle(self, event: dict[str, Any]) -> None:

@@ -6,13 +6,13 @@ import sys
 
 import tidings
 from opentelemetry import baggage, context, trace
-from opentelemetry.instrumentation.httpx import HTTPXClientInstrumentor
+from opentelemetry.instrumentation.aiohttp_client import AioHttpClientInstrumentor
 from opentelemetry.sdk.trace import TracerProvider
 
 GIVEN = "a" * 32
 
 trace.set_tracer_provider(TracerProvider())
-HTTPXClientInstrumentor().instrument()
+AioHttpClientInstrumentor().instrument()
 tracer = trace.get_tracer("shop")
 expected = {"traces/none": None, "traces/given": GIVEN}
 
