@@ -6,6 +6,7 @@ import secrets
 import tempfile
 import threading
 import unittest
+import unittest.mock
 
 from harness import javascript
 from harness.javascript import NodeJS
@@ -321,15 +322,11 @@ class GrantTests(unittest.TestCase):
         """Python: publishes with different grants share requests, and a bad grant fails only its own"""
 
         async def run(client):
-            async def count(request):
-                requests.append(request)
-
             topics = [f"dee/{number}" for number in range(100)]
             await asyncio.gather(*(client.publish(topic, "") for topic in [*topics, "dee/bad"]), return_exceptions=True)
-            requests = []
-            client._transport._http.event_hooks["request"].append(count)
-            await asyncio.gather(*(client.publish(topic, "") for topic in topics))
-            self.assertLess(len(requests), 10)
+            with unittest.mock.patch.object(client._transport, "send", wraps=client._transport.send) as send:
+                await asyncio.gather(*(client.publish(topic, "") for topic in topics))
+            self.assertIn(send.call_count, range(1, 10))
             results = await asyncio.gather(
                 *(client.publish(topic, "") for topic in ("dee/1", "dee/bad", "dee/2")), return_exceptions=True
             )

@@ -173,9 +173,7 @@ class Connections:
             resolver=aiohttp.ThreadedResolver(),
             **self._tls,
         )
-        session = _Session(
-            connector=connector, cookie_jar=aiohttp.DummyCookieJar(), timeout=aiohttp.ClientTimeout()
-        )
+        session = _Session(connector=connector, cookie_jar=aiohttp.DummyCookieJar(), timeout=aiohttp.ClientTimeout())
         if hasattr(session, "_retry_connection"):
             # A hidden second attempt could fail to connect, and a message that may be stored would count as refused.
             setattr(session, "_retry_connection", False)  # noqa: B010 Older versions of aiohttp lack the attribute.
