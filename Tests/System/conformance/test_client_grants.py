@@ -234,42 +234,27 @@ class GrantTests(unittest.TestCase):
         asyncio.run(run())
 
     def test_python_failing_renewal(self):
-        """Python: if the function for grants fails for one subscription of a shared poll, the others neither wait nor get its exception"""
+        """Python: while the function fails to renew a grant that a node still accepts, the subscription continues with it"""
 
         def grant(topic):
-            if topic == "dee/lost" and is_broken:
-                failures.append(error)
+            if topic == "dee/old" and is_broken:
                 raise error
             return tidings.create_grant(SECRET, "dee", topic)
 
         async def run(client):
             nonlocal is_broken
-            subscriptions = [await client.subscribe(topic) for topic in ("dee/kept", "dee/lost")]
-            kept, lost = [asyncio.ensure_future(anext(each)) for each in subscriptions]
-            await asyncio.to_thread(
-                until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait"
-            )
+            subscription = await client.subscribe(["dee/kept", "dee/old"])
             is_broken = True
-            # Like a grant that is about to expire, and that the node still accepts.
-            cache = client._transport._grants
-            cache.discard(await cache.get(["dee/lost"]))
-            self.node.publish("dee/kept", "first", ADMIN)
-            self.assertEqual((await kept).data, "first")
-            kept = asyncio.ensure_future(anext(subscriptions[0]))
-            await asyncio.to_thread(until, lambda: failures, PATIENCE, "the renewal")
-            self.node.publish("dee/kept", "second", ADMIN)
-            self.assertEqual((await kept).data, "second")
-            if isinstance(error, OSError):
-                self.node.publish("dee/lost", "late", ADMIN)
-                is_broken = False
-                self.assertEqual((await lost).data, "late")
-            else:
-                self.assertEqual(await asyncio.gather(lost, return_exceptions=True), [error])
+            known = client._transport._grants._known
+            known["dee/old"] = known["dee/old"][0], 0  # Its renewal is due.
+            await subscription.add("dee/new")
+            for topic in ("dee/kept", "dee/old"):
+                self.node.publish(topic, topic, ADMIN)
+                self.assertEqual((await anext(subscription)).data, topic)
 
         for error in (OSError("unreachable"), KeyError("no such room")):
             with self.subTest(repr(error)):
                 is_broken = False
-                failures = []
                 self.run_python(run, grant)
                 self.assertIn(f"The grants function has failed: {error!r}", self.retries.warnings[0])
 

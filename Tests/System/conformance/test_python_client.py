@@ -50,6 +50,11 @@ class ClientTest(NodeTest):
         self.assertEqual(self.retries.records, [])
         return caught.exception
 
+    def refusal_after_end(self, kind, subscription):
+        """The node ends the stream, and refuses the next one. The library must not retry that refusal."""
+        self.assertRaises(kind, next, subscription)
+        self.assertEqual([each for each in self.retries.records if "ended the stream" not in each.getMessage()], [])
+
 
 class PublishingTests(ClientTest):
     def test_options(self):
@@ -186,7 +191,7 @@ class SubscribingTests(ClientTest):
         self.assertEqual((next(subscription).data, subscription.filters), ("second", ["threads/1"]))
 
     def test_add_long_before_reading(self):
-        """Python: an added filter loses nothing, also if more waits for it than a node sends to a filter that joins"""
+        """Python: an added filter loses nothing, also if more waits for it than the inbox holds"""
         subscription = self.subscribe("patient/kept")
         subscription.add("patient/added")
         texts = [str(number) * 600_000 for number in range(8)]
@@ -448,7 +453,7 @@ class AccessTests(ClientTest):
         self.refusal(tidings.ForbiddenError, member.remove_from_room, "ann", "rooms/kept")
         rooms.remove("rooms/lost")
         server.remove_from_room(7, "rooms/lost")
-        self.refusal(tidings.ForbiddenError, next, lost)
+        self.refusal_after_end(tidings.ForbiddenError, lost)
         server.publish("rooms/kept", "still here")
         self.assertEqual(next(kept).data, "still here")
 
@@ -510,7 +515,7 @@ class AccessTests(ClientTest):
             "a", timeout=PATIENCE
         )
         self.connect(self.node.url, token=self.token("server", admin=True)).sign_out("lee")
-        self.refusal(tidings.AuthenticationError, next, subscription)
+        self.refusal_after_end(tidings.AuthenticationError, subscription)
 
     def test_missing_user_or_room(self):
         """Python: a missing user or topic is an error, and signs or revokes nothing"""

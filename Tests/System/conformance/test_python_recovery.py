@@ -34,7 +34,7 @@ class RecoveryTests(NodeTest):
         """Python: a subscription whose connections have died during a sleep is current 3 s after it"""
         subscription = self.client.subscribe("sleep", timeout=PATIENCE)
         waiting = self.threads.submit(next, subscription)
-        until(lambda: subscription._subscription._inbox.poll and self.balancer.reading, PATIENCE, "the long-poll")
+        until(lambda: subscription.connection_state == "live", PATIENCE, "the stream")
         self.client.history("sleep")  # This leaves an idle connection.
         self.balancer.silence()
         self.publish("sleep", "while away", [("Content-Type", "text/plain")])
@@ -166,16 +166,13 @@ class RecoveryTests(NodeTest):
         sent = []
 
         def answer(request):
-            query = json.loads(request.removeprefix("/v1/events"))
-            sent.append(query["cursor"])
-            if len(sent) == 1:
-                return 200, {}, json.dumps({"events": [], "gap": gap, "cursor": start + notes})
-            if "wait" not in query or len(sent) < 4:
-                return 200, {}, json.dumps({"events": [], "cursor": start + notes})
-            return 200, {}, json.dumps({"events": [event], "cursor": f"v1~abcdef012345~0.6{notes}"})
+            sent.append(json.loads(request.removeprefix("/v1/events"))["cursor"])
+            first = f"id: {start}{notes}\nevent: tidings.gap\ndata: {json.dumps(gap)}\n\n"
+            later = f"id: v1~abcdef012345~0.6{notes}\ndata: {json.dumps(event)}\n\n"
+            return 200, {"Content-Type": "text/event-stream"}, first if len(sent) == 1 else later
 
         with website(answer) as node, tidings.Client(node.url) as client:
             told, message = take(client.subscribe(["a", "b"], cursor=start, timeout=PATIENCE), 2)
         self.assertEqual(told, tidings.Gap("expired", None, start + notes, ("b",)))
         self.assertEqual((message.data, message.cursor), ("kept", f"v1~abcdef012345~0.6{notes}"))
-        self.assertEqual(set(sent[1:4]), {start + notes})
+        self.assertEqual(sent[:2], [start, start + notes])

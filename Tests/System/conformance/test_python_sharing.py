@@ -1,9 +1,10 @@
-"""The publishes and subscriptions of a Python client share requests, and still succeed and fail one by one.
+"""The publishes of a Python client share requests, and each subscription has a stream. All succeed and fail one by one.
 
 With several shards, a cursor has several parts.
 """
 
 import asyncio
+import itertools
 import pathlib
 import secrets
 import tempfile
@@ -19,10 +20,10 @@ async def take(subscription, count):
 
 
 async def wait_together(subscriptions):
-    """Returns tasks for the next item of each subscription, when all of them wait in a shared poll."""
+    """Returns tasks for the next item of each subscription, when all of them are live."""
     tasks = [asyncio.ensure_future(anext(subscription, None)) for subscription in subscriptions]
     await asyncio.to_thread(
-        until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait"
+        until, lambda: all(each.connection_state == "live" for each in subscriptions), PATIENCE, "the streams"
     )
     return tasks
 
@@ -40,7 +41,7 @@ class SharingTests(unittest.TestCase):
         asyncio.run(run())
 
     def test_many_answers(self):
-        """Python: 100 answers that wait for a stop hold one request, their readers another, and each stop reaches only its own"""
+        """Python: 100 answers wait for a stop, and each stop reaches only its own"""
 
         async def source(number):
             yield str(number)
@@ -56,7 +57,6 @@ class SharingTests(unittest.TestCase):
             beginnings = await asyncio.gather(*(take(reader, 2) for reader in readers))
             self.assertEqual([data(each) for each in beginnings], [["", str(number)] for number in range(100)])
             endings = await wait_together(readers)
-            await asyncio.to_thread(until, lambda: len(balancer.reading) == 2, PATIENCE, "two long-polls")
             await client.stop(topics[7])
             self.assertEqual(
                 ((await endings[7]).type, (await relays[7]).stopped, await anext(readers[7], None)),
@@ -66,6 +66,7 @@ class SharingTests(unittest.TestCase):
             await asyncio.gather(*map(client.stop, topics))
             self.assertEqual({message.type for message in await asyncio.gather(*endings)}, {"stopped"})
             await asyncio.gather(*relays)
+            await asyncio.to_thread(until, lambda: not balancer.reading, PATIENCE, "the streams to end")
 
         with Node(shards=16) as node, running(Balancer([node.port])) as balancer:
             self.run_client(balancer.url, run)
@@ -113,7 +114,7 @@ class SharingTests(unittest.TestCase):
             await client.publish("many/1", "first")
             self.assertEqual(data(await asyncio.gather(*firsts)), ["first"] * 3)
             # This is more than the slow subscription may keep.
-            sent = [(f"many/{number % 5}", f"{number} " + "x" * 30_000) for number in range(60)]
+            sent = [(f"many/{number % 5}", f"{number} " + "x" * 80_000) for number in range(60)]
             reading = [asyncio.create_task(take(everything, 60)), asyncio.create_task(take(one, 12))]
             late = {}
             for number, message in enumerate(sent):
@@ -125,7 +126,6 @@ class SharingTests(unittest.TestCase):
             self.assertEqual(data(only_one), [text for topic, text in sent if topic == "many/1"])
             for number, task in late.items():
                 self.assertCountEqual(data(await task), [text for _, text in sent[number:]])
-            self.assertIsNone(slow._inbox.poll)
             self.assertCountEqual(data(await take(slow, 60)), data(received))
             self.assertCountEqual(
                 data(await take(await client.subscribe("many/#", cursor=received[29].cursor), 30)), data(received[30:])
@@ -134,31 +134,52 @@ class SharingTests(unittest.TestCase):
         with Node(shards=16) as node:
             self.run_client(node.url, run)
 
-    def test_busy_topic(self):
-        """Python: a subscription that always finds a new message shares its poll too"""
+    def test_leaving_and_dropping(self):
+        """Python: leaving the loop, closing and dropping a subscription close its stream, and a later loop misses nothing"""
+
+        def wait_for_streams(count):
+            until(lambda: len(balancer.reading) == count, PATIENCE, f"{count} streams")
 
         async def run(client):
-            subscription = await client.subscribe("busy", last=1)
-            # It must come back within a second, which a busy machine can miss.
-            while not subscription._inbox.poll:
-                await client.publish("busy", "more")
-                await anext(subscription)
+            subscription = await client.subscribe("left")
+            for number in range(2):
+                await client.publish("left", number)
+                async for item in subscription:
+                    self.assertEqual(item.data, number)
+                    break
+                await asyncio.to_thread(wait_for_streams, 0)
+            async with await client.subscribe("left") as closed:
+                dropped = await client.subscribe("left")
+                await asyncio.to_thread(wait_for_streams, 2)
+                waiting = asyncio.ensure_future(anext(closed, "ended"))
+            del dropped
+            await asyncio.to_thread(wait_for_streams, 0)
+            self.assertEqual(await waiting, "ended")
 
-        with Node(shards=16) as node:
-            node.publish("busy", "first")
-            self.run_client(node.url, run)
+        with Node() as node, running(Balancer([node.port])) as balancer:
+            self.run_client(balancer.url, run)
+            with tidings.Client(balancer.url) as client:
+                subscription = client.subscribe("left", since="earliest", timeout=PATIENCE)
+                self.assertEqual(data(itertools.islice(subscription, 2)), [0, 1])
+                wait_for_streams(0)
+                client.publish("left", 2)
+                self.assertEqual(next(subscription).data, 2)
+                wait_for_streams(1)
+                del subscription
+                wait_for_streams(0)
 
-    def test_too_many_filters(self):
-        """Python: subscriptions whose filters do not fit into one request are divided"""
+    def test_add_while_values_arrive(self):
+        """Python: a filter that is added right after the start costs none of 3,000 current values"""
 
         async def run(client):
-            topics = [f"{'long' * 25}/{number}" for number in range(40)]
-            tasks = await wait_together([await client.subscribe(topic) for topic in topics])
-            for topic in topics:
-                await client.publish(topic, topic)
-            self.assertEqual(data(await asyncio.gather(*tasks)), topics)
+            await asyncio.gather(*(client.set(f"devices/{number}", "x" * 1_000) for number in range(3_000)))
+            subscription = await client.subscribe("devices/+", retained=True)
+            await subscription.add("room")
+            await client.publish("room", "joined")
+            *values, last = await take(subscription, 3_001)
+            self.assertEqual((len({each.topic for each in values}), last.data), (3_000, "joined"))
 
-        with Node("--max-message", "2KiB", shards=16) as node:
+        with Node() as node:
             self.run_client(node.url, run)
 
     def test_revocation_and_gap(self):

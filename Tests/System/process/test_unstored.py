@@ -82,7 +82,7 @@ class UnstoredTests(unittest.TestCase):
             until(
                 lambda: client.publish("prices", "soon", stored=False).position == "" and waiting.done(),
                 20,
-                "the long-poll gets a message",
+                "the stream gets a message",
             )
             self.assertEqual(
                 (waiting.result().data, waiting.result().position, waiting.result().cursor), ("soon", "", last.cursor)

@@ -22,7 +22,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._messages import Gap, Message
-from ._polling import ConnectionState
+from ._connection import ConnectionState
 from ._runs import Piece, Run, RunError
 from ._state import AsyncState, Change
 from ._subscription import AsyncSubscription

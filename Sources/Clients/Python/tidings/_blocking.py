@@ -15,9 +15,9 @@ from ._client import AsyncClient
 from ._drafts import Published, PublishOptions
 from ._errors import InvalidValueError
 from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
-from ._joining import MAX_STATE_BYTES
+from ._rooms import MAX_STATE_BYTES
 from ._messages import Gap, Message
-from ._polling import ConnectionState, OnConnectionState
+from ._connection import ConnectionState, OnConnectionState
 from ._responses import MAX_RESPONSE, RESPONSE_TIME_LIMIT
 from ._runs import START_WITHIN, Run
 from ._state import AsyncState, Change
@@ -48,12 +48,22 @@ class Subscription:
     def connection_state(self) -> ConnectionState:
         return self._subscription.connection_state
 
-    def __iter__(self) -> "Subscription":
+    def __iter__(self) -> Iterator[Message | Gap]:
+        return _Loop(self)
+
+    def __enter__(self) -> "Subscription":
         return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends the subscription and its iteration. Dropping the last reference to it does the same."""
+        block_on(self._subscription.aclose())
 
     def __next__(self) -> Message | Gap:
         while not (item := self._subscription._take()):
-            if self._subscription._has_ended:
+            if self._subscription._has_ended():
                 raise StopIteration
             block_on(self._subscription._fill())
         return item
@@ -73,6 +83,19 @@ class Subscription:
     def ack(self, item: Message | Gap) -> None:
         """Acknowledges this item and all earlier ones, so that the consumer does not deliver them again."""
         block_on(self._subscription.ack(item))
+
+
+class _Loop(Iterator[Message | Gap]):
+    """Python tells an iterator nothing of a `break`, but it drops the iterator."""
+
+    def __init__(self, subscription: Subscription) -> None:
+        self._subscription = subscription
+
+    def __next__(self) -> Message | Gap:
+        return next(self._subscription)
+
+    def __del__(self) -> None:
+        self._subscription._subscription._leave_loop()
 
 
 class State(Mapping[str, Any]):

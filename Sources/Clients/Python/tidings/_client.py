@@ -23,14 +23,14 @@ from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_l
 from ._grants import Grants
 from ._handlers import Handlers
 from ._history import delete_topic, read_history, remove_message
-from ._joining import MAX_STATE_BYTES
+from ._rooms import MAX_STATE_BYTES
 from ._messages import CLEARED, Message
-from ._polling import Connection, OnConnectionState, Poller
+from ._connection import Connection, OnConnectionState
 from ._publishing import Publisher
 from ._responses import MAX_RESPONSE, RESPONSE_TIME_LIMIT, failing_after, pieces_of
 from ._runs import START_WITHIN, Run, read_run
 from ._state import AsyncState
-from ._subscription import AsyncSubscription, OnRefused
+from ._subscription import AsyncSubscription, OnRefused, subscribe
 from ._tokens import Token, as_list, name_of
 from ._transport import OnRetry, Transport, log
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
@@ -63,7 +63,6 @@ class AsyncClient:
     ) -> None:
         self._transport = Transport(urls, token, auth, tls, timeout, retry_for, grants, on_retry)
         self._publisher = Publisher(self._transport)
-        self._poller = Poller(self._transport)
         self._writers: Writers | None = None
         self._workers: set[Worker] = set()
         self._responses: set[asyncio.Task[None]] = set()
@@ -93,7 +92,6 @@ class AsyncClient:
                 await in_background(self._writers.close())
         finally:
             self._publisher.close()
-            self._poller.close()
             await self._transport.close()
 
     async def publish(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> Published:
@@ -146,7 +144,9 @@ class AsyncClient:
         `connection_state`; they must not block.
         """
         self._transport.check_open()
-        state = AsyncState(self._transport, filter, decode, max_bytes, on_complete, Connection(on_connection_state))
+        state = AsyncState(
+            self._transport, filter, decode, max_bytes, on_complete, Connection(self._transport, on_connection_state)
+        )
         await state._wait_until_loaded()
         return state
 
@@ -168,6 +168,8 @@ class AsyncClient:
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
 
+        Each subscription has a connection of its own, so put many filters into one subscription.
+
         To begin earlier, pass `cursor`, `since` ("earliest", "5m" or a time), `last` (messages per topic) or `retained` (current values
         first). A `consumer` that exists begins after its last `ack`. `include_closed` also yields the notices `tidings.closed`. With
         `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued. With `newest`, a
@@ -182,13 +184,18 @@ class AsyncClient:
         """
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
-        subscription = AsyncSubscription(
-            self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused, on_connection_state
+        return await subscribe(
+            self._transport,
+            as_list(filters),
+            {"cursor": cursor or None, "since": since, "last": last, "retained": retained},
+            added=as_list(added),
+            consumer=consumer,
+            include_closed=include_closed,
+            timeout=timeout,
+            newest=newest,
+            on_refused=on_refused,
+            on_connection_state=on_connection_state,
         )
-        await subscription._start(
-            {"cursor": cursor, "since": since, "last": last, "retained": retained}, as_list(added)
-        )
-        return subscription
 
     async def follow(
         self,
@@ -399,7 +406,7 @@ class AsyncClient:
         await sign_out(self._transport, name_of(user))
 
     async def disconnect(self, user: str | int) -> Disconnected:
-        """Closes the connections of `user` on all nodes, except for polls. Its clients may connect again.
+        """Closes the connections of `user` on all nodes. Its clients may connect again.
 
         It needs `server`, and closes only connections that use topics which this client may manage.
         """

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, Literal
 
 from ._callbacks import call, is_network_error, within_deadline
-from ._filters import matches
+from ._filters import has_wildcard, matches
 from ._tokens import Spawn, claims_of, renewal_time
 
 MAX_GRANTS = 100_000  # that a client keeps; it then forgets the oldest
@@ -26,9 +26,7 @@ def needing_grants(filters: Sequence[str], token: str | None, action: Action) ->
     lists = [permissions.get(name) for name in names] if isinstance(permissions, dict) else []
     allowed = [str(filter) for each in lists if isinstance(each, list) for filter in each]
     return [
-        topic
-        for topic in filters
-        if "+" not in topic and "#" not in topic and not any(matches(filter, topic) for filter in allowed)
+        topic for topic in filters if not has_wildcard(topic) and not any(matches(filter, topic) for filter in allowed)
     ]
 
 
@@ -68,9 +66,9 @@ class GrantCache:
             found |= await asyncio.shield(each.task)  # Other requests may wait for the same call.
         return {topic: found[topic] for topic in topics}
 
-    def missing(self, topics: Sequence[str]) -> list[str]:
-        now = time.time()
-        return [topic for topic in topics if topic not in self._known or now >= self._known[topic][1]]
+    def known(self, topics: Sequence[str]) -> dict[str, str | None]:
+        """A grant that is due for renewal is better than none, because a node may still accept it."""
+        return {topic: known[0] if (known := self._known.get(topic)) else None for topic in topics}
 
     def discard(self, grants: Mapping[str, str]) -> None:
         for topic, grant in grants.items():

@@ -5,7 +5,7 @@ from typing import Any
 
 from ._http import Response
 from ._errors import PositionGoneError
-from ._messages import CLOSED, Message, decode_json, decode_message, parse_cursor
+from ._messages import CLOSED, Message, decode_json, decode_message
 from ._transport import Transport
 
 
@@ -45,7 +45,7 @@ def _was_present(response: Response) -> bool:
 
 def _decode(response: Response) -> tuple[list[Message], str | None]:
     page: dict[str, Any] = decode_json(response)
-    cluster = parse_cursor(page["cursor"])[0] if page["events"] else ""
+    cluster = page["cursor"].split("~")[1] if page["events"] else ""
     return [
         decode_message(event, f"v1~{cluster}~{event['position']}")
         for event in page["events"]

@@ -20,6 +20,7 @@ from ._errors import AddressError, InvalidRequestError, TidingsError, Unavailabl
 from ._sleep import SHORTEST_SLEEP, SleepWatch, SleptError, Wait
 
 PIECE = 64 << 10  # bytes of a request's body. A large body may take long, as long as each piece leaves in time
+SILENCE = 35  # seconds that a stream may be silent beyond the client's timeout. A heartbeat comes every 25 s
 MAX_PATH = 64 << 10  # bytes
 HEADER_VALUE = re.compile(r"(?! )[^\0-\x08\n-\x1f\x7f]*(?<! )")
 WRONG_TLS = re.compile("CERTIFICATE_VERIFY_FAILED|WRONG_VERSION_NUMBER")
@@ -43,9 +44,14 @@ class Response:
     def json(self) -> Any:
         return json.loads(self.content.decode())
 
+    def stream_of(self, content_type: str) -> "Stream":
+        if not (self.stream and self.headers["Content-Type"].startswith(content_type)):
+            raise ValueError("This is not a stream of events.")
+        return self.stream
+
 
 class Stream:
-    """The lines of a response that goes on. Its reader must close it."""
+    """The body of a response that goes on. Its reader must close it."""
 
     def __init__(self, url: str, response: aiohttp.ClientResponse, watch: SleepWatch, silence: float) -> None:
         self._url = url
@@ -53,10 +59,10 @@ class Stream:
         self._watch = watch
         self._silence = silence
         self._wakes = watch.wakes
-        self._pieces: list[bytes] = []  # of a line that has not ended
+        self._pieces: list[bytes] = []  # of a part that has not ended
 
-    async def read(self) -> list[bytes]:
-        """Returns the lines that have arrived, and none at the end. Raises `UnavailableError` if the stream breaks."""
+    async def read(self, separator: bytes) -> list[bytes]:
+        """Returns the complete parts that have arrived, and none at the end. Raises `UnavailableError` if the stream breaks."""
         try:
             async with self._watch.waiting(self._silence) as wait:
                 if self._watch.wakes != self._wakes:
@@ -64,10 +70,10 @@ class Stream:
                 while piece := await self._response.content.readany():
                     self._pieces.append(piece)
                     if b"\n" in piece:
-                        *lines, rest = b"".join(self._pieces).split(b"\n")
+                        *parts, rest = b"".join(self._pieces).split(separator)
                         self._pieces = [rest] if rest else []
-                        if lines := [line for line in lines if line]:
-                            return lines
+                        if parts := [part for part in parts if part]:
+                            return parts
                     wait.renew(self._silence)
         except FAILURES as cause:
             raise UnavailableError(f"The stream from {self._url} has broken: {_describe(cause)}.") from cause
@@ -80,7 +86,7 @@ class Stream:
 @dataclasses.dataclass(slots=True)
 class _Attempt:
     wait: Wait
-    silence: float
+    timeout: float
     is_connected: bool = False
     """Until then, the node has certainly not seen the request."""
 
@@ -93,7 +99,7 @@ class _Connector(aiohttp.TCPConnector):
         connection = await super().connect(*arguments, **options)
         attempt = _attempt.get()
         attempt.is_connected = True
-        attempt.wait.renew(attempt.silence)
+        attempt.wait.renew(attempt.timeout)
         return connection
 
     def __del__(self, _warnings: Any = None) -> None:
@@ -131,12 +137,11 @@ class Connections:
             await self._session.close()
 
     async def request(
-        self, url: str, method: str, path: str, headers: Mapping[str, str], body: bytes, held_for: float, streams: bool
+        self, url: str, method: str, path: str, headers: Mapping[str, str], body: bytes, streams: bool
     ) -> Response:
-        """`held_for` is the time for which the node may be silent on purpose."""
         _check(path, headers)
         headers = {**self._headers, **headers}
-        attempt = _Attempt(self.watch.waiting(self._timeout), self._timeout + held_for)
+        attempt = _Attempt(self.watch.waiting(self._timeout), self._timeout)
         _attempt.set(attempt)
         data: object = body or None
         if len(body) > PIECE:
@@ -155,7 +160,7 @@ class Connections:
                 )
                 response = Response(url, raw.status, raw.headers)
                 if streams and response.is_success:
-                    response.stream = Stream(url, raw, self.watch, attempt.silence)
+                    response.stream = Stream(url, raw, self.watch, self._timeout + SILENCE)
                 else:
                     response.content = await _read(raw, attempt)
                 return response
@@ -222,7 +227,7 @@ def _proxy_for(url: str) -> str | None:
 
 async def _in_pieces(body: bytes, attempt: _Attempt) -> AsyncIterator[bytes]:
     for start in range(0, len(body), PIECE):
-        attempt.wait.renew(attempt.silence)
+        attempt.wait.renew(attempt.timeout)
         yield body[start : start + PIECE]
 
 
@@ -230,7 +235,7 @@ async def _read(response: aiohttp.ClientResponse, attempt: _Attempt) -> bytes:
     pieces = []
     try:
         while not response.content.at_eof():
-            attempt.wait.renew(attempt.silence)
+            attempt.wait.renew(attempt.timeout)
             pieces.append(await response.content.readany())
     except BaseException:
         response.close()

@@ -8,7 +8,7 @@ from typing import Any, Literal
 
 from ._http import Response
 from ._errors import UnavailableError
-from ._messages import CLOSED, Gap, Message, decode_json, parse_cursor
+from ._messages import CLOSED, Gap, Message, decode_json
 from ._subscription import AsyncSubscription
 from ._transport import Transport
 
@@ -88,7 +88,7 @@ async def read_run(
 ) -> AsyncGenerator[Run, None]:
     run = None
     has_started = False
-    first_cluster = None
+    first_cluster = _cluster_of(subscription.cursor)
     patience = start_within
     while True:
         try:
@@ -102,10 +102,8 @@ async def read_run(
         if item is None and run:
             yield Run("complete", run.pieces)
             return
-        cluster = parse_cursor(subscription.cursor)[0]
-        first_cluster = first_cluster or cluster
-        # A reader that has started in the restored cluster has lost nothing, although a shared poll can bring it that gap.
-        if isinstance(item, Gap) and item.reason == "restored" and cluster == first_cluster:
+        # A reader that has started in the restored cluster has lost nothing, but gets that gap if it reconnects.
+        if isinstance(item, Gap) and item.reason == "restored" and _cluster_of(item.cursor) == first_cluster:
             continue
         # A writer begins with a message, so a topic that is closed and empty has lost them.
         if item is None or isinstance(item, Gap):
@@ -121,6 +119,10 @@ async def read_run(
         if run.state != "running":
             return
     yield Run("expired", run.pieces if run else (), EXPIRED)
+
+
+def _cluster_of(cursor: str) -> list[str]:
+    return cursor.split("~")[1:2]
 
 
 async def _may_be_stored(transport: Transport, topic: str) -> bool:

@@ -8,11 +8,11 @@ from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, Mappin
 from typing import Any
 
 from ._callbacks import tell
-from ._errors import InvalidValueError, TidingsError
-from ._joining import too_large
-from ._messages import CLEARED, Message, Page, decode_page
-from ._polling import EVENTS_PER_POLL, WAIT, Connection, ConnectionState
-from ._transport import Transport, log
+from ._errors import AddressError, InvalidValueError
+from ._rooms import too_large
+from ._messages import CLEARED, Message
+from ._connection import Connection, ConnectionState, Event, ReconnectError
+from ._transport import Credentials, Transport, closed_error, log
 
 RELOAD_PAUSE = 0.25  # seconds before a reload, and up to as much again at random. Deleting many topics asks for many
 
@@ -98,6 +98,9 @@ class AsyncState(Mapping[str, Any]):
         self._on_complete = on_complete
         self._connection = connection
         self._values = _Values(filter, max_bytes)
+        self._loading: _Values | None = None  # replaces the values when it is complete
+        self._cursor = ""  # empty if the values must be loaded
+        self._wakes = 0  # of the machine, when the last load began
         self._shown: dict[str, Change] = {}
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._readers: weakref.WeakSet[_Reader] = weakref.WeakSet()
@@ -203,73 +206,74 @@ class AsyncState(Mapping[str, Any]):
     def _end(self, task: asyncio.Task[None]) -> None:
         self._error = None if task.cancelled() else task.exception()
         if not self._loaded.done():
-            self._loaded.set_exception(self._error or TidingsError("The client is closed. Create a new one."))
+            self._loaded.set_exception(self._error or closed_error())
         elif self._error and not self._readers:
             log.warning("The state of '%s' has ended: %s", self._filter, self._error)
         for timer in self._timers.values():
             timer.cancel()
         self._set_complete(False)
-        self._connection.set("closed")
+        self._connection.enter("closed")
         for reader in self._readers:
             reader.has_news.set()
 
     async def _run(self) -> None:
+        connection = self._connection
         while True:
-            await self._load_and_follow()
-            self._set_complete(False)
-            self._connection.set("catching-up")
-            await asyncio.sleep(RELOAD_PAUSE * random.uniform(1, 2))
+            cursor = self._cursor
+            try:
+                await self._open()
+                failure = await connection.read(self._handle)
+            finally:
+                connection.close()
+            if self._loading and not connection.has_caught_up:
+                self._cursor = ""  # A stream does not say which values it has not sent yet.
+            await connection.recover(failure, has_progressed=not self._loading and self._cursor != cursor)
+            if self._has_slept:
+                self._forget_cursor()
+            if not self._cursor:
+                await asyncio.sleep(RELOAD_PAUSE * random.uniform(1, 2))
 
-    async def _load_and_follow(self) -> None:
-        """Returns when the values may have changed in a way that no message shows."""
-        loop = asyncio.get_running_loop()
-        values = _Values(self._filter, self._max_bytes)
-        # The loop's clock stands still while the machine sleeps, so the times to live would be too long afterwards.
-        wakes = self._transport.wakes
-        cursor = None
-        while True:
-            page = await self._poll(cursor)
-            if page.is_stale or (cursor and page.gap) or self._transport.wakes > wakes:
-                return
-            cursor = page.cursor
-            changed = [message.topic for message in page.messages if values.apply(message, loop.time())]
-            if values is self._values:
-                self._show(changed)
-            elif page.is_live:
-                self._values = values
-                self._show([*self._shown, *values.entries])
-                self._set_complete(True)
-                if not self._loaded.done():
-                    self._loaded.set_result(None)
-            self._connection.set("live" if page.is_live else "catching-up")
+    async def _open(self) -> None:
+        async def attempt(url: str, credentials: Credentials) -> None:
+            if not await self._connection.open(
+                url, credentials, [self._filter], {"notify": ["live", "stale"], **start}
+            ):
+                raise AddressError(f"{url} has refused to follow '{self._filter}'. Upgrade the node.")
 
-    async def _poll(self, cursor: str | None) -> Page:
-        def on_failure() -> None:
-            self._connection.set("connecting")
-            query["wait"] = 0  # A response without a wait shows at once that the connection is back.
-
-        wait = WAIT if cursor and self._connection.state == "live" else 0
-        query: dict[str, object] = {
-            "topics": [self._filter],
-            "notify": ["live", "stale"],
-            "limit": EVENTS_PER_POLL,
-            "wait": wait,
-        }
-        if cursor:
-            query["cursor"] = cursor
-        else:
-            query["retained"] = True
-        return await self._transport.request(
-            "POST",
-            "/v1/events",
-            decode_page,
-            body=query,
-            topics=[self._filter],
-            wait=wait,
-            forever=self._loaded.done(),
-            takes_turns=not wait,
-            on_failure=on_failure,
+        start: dict[str, object] = {"cursor": self._cursor} if self._cursor else {"retained": True}
+        if not self._cursor:
+            self._loading, self._wakes = _Values(self._filter, self._max_bytes), self._transport.wakes
+        await self._transport.retry(
+            attempt, [self._filter], forever=self._loaded.done(), on_failure=self._connection.fail
         )
+
+    @property
+    def _has_slept(self) -> bool:
+        """The loop's clock stands still while the machine sleeps, so the times to live would be too long afterwards."""
+        return self._transport.wakes > self._wakes
+
+    def _forget_cursor(self) -> None:
+        """The values may have changed in a way that no message shows."""
+        self._cursor = ""
+        self._set_complete(False)
+        if self._connection.state == "live":
+            self._connection.enter("catching-up")
+
+    def _handle(self, event: Event) -> None:
+        if event.notice in ("tidings.gap", "tidings.stale") or self._has_slept:
+            self._forget_cursor()
+            raise ReconnectError
+        if event.notice == "tidings.live" and self._loading:
+            self._values, self._loading = self._loading, None
+            self._show([*self._shown, *self._values.entries])
+            self._set_complete(True)
+            if not self._loaded.done():
+                self._loaded.set_result(None)
+        elif event.message:
+            has_changed = (self._loading or self._values).apply(event.message, asyncio.get_running_loop().time())
+            if has_changed and not self._loading:
+                self._show([event.message.topic])
+        self._cursor = event.id or self._cursor
 
     def _show(self, topics: list[str]) -> None:
         """Makes the dictionary equal to the values for these topics, and tells the readers of the differences."""

@@ -13,7 +13,7 @@ from typing import Any
 
 from ._callbacks import call, within_deadline
 
-RENEW_BEFORE = 60  # seconds before a token expires; more than a long-poll takes
+RENEW_BEFORE = 60  # seconds before a token expires
 
 Token = str | Callable[[], str | Awaitable[str]]
 Spawn = Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]]

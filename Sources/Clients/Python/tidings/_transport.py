@@ -11,7 +11,7 @@ import random
 import ssl
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping, Sequence
-from typing import Any, Literal, TypeVar
+from typing import Any, TypeVar
 
 from ._callbacks import failure_of, is_network_error, tell
 from ._errors import (
@@ -27,7 +27,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._grants import Action, GrantCache, Grants, SharedCallError, needing_grants
-from ._http import Connections, Response, Stream, checked_url
+from ._http import Connections, Response, checked_url
 from ._sleep import SleptError
 from ._tokens import Token, TokenCache, as_list
 
@@ -35,16 +35,13 @@ FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time
 LONGEST_BACKOFF = 10
 LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minutes
 WARN_EVERY = 60  # seconds between two warnings about retries. The retries in between are logged at the level DEBUG
-MAX_REQUESTS = 4  # reads in flight, without shared polls, so that a burst of calls does not open a connection for each
+MAX_REQUESTS = 4  # reads in flight, so that a burst of calls does not open a connection for each
 LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, because its node or its shard may hang
 MAX_GRANT_WAIT = 1  # seconds for which running subscriptions wait for the grant of one of their filters
-SILENCE = 35  # seconds that a stream may be silent beyond the client's timeout. A heartbeat comes every 25 s
 JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
-STREAM_HEADERS = JSON_HEADERS | {"Accept": "application/x-ndjson"}
 
 T = TypeVar("T")
 OnRetry = Callable[[TidingsError, float], object]
-Renewal = Literal["all", "token"]  # what a request replaces after a refusal, before it tries once more
 log = logging.getLogger("tidings")
 
 
@@ -54,13 +51,6 @@ class Credentials:
 
     token: str | None
     grants: tuple[str, ...]
-
-
-class MissingGrantsError(Exception):
-    """These topics have no grants that a node has accepted, and the other topics of the request must not wait for them."""
-
-    def __init__(self, topics: list[str]) -> None:
-        self.topics = topics
 
 
 class Transport:
@@ -89,6 +79,7 @@ class Transport:
         self._token = TokenCache(token, timeout, self.spawn) if callable(token) else token
         self._grants = GrantCache(grants, timeout, self.spawn) if grants else None
         self._on_retry = on_retry
+        self.timeout = timeout
         self.retry_for = retry_for
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
         self._connections = Connections(auth, tls, timeout)
@@ -109,9 +100,7 @@ class Transport:
 
     def check_open(self) -> None:
         if self._is_closed:
-            error = TidingsError("The client is closed. Create a new one.")
-            error.outcome = "unknown"
-            raise error
+            raise closed_error()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Returns a task that `close` ends."""
@@ -128,22 +117,15 @@ class Transport:
         *,
         body: Mapping[str, object] | None = None,
         topics: Sequence[str] = (),
-        renews: Renewal = "all",
-        wait: float = 0,
         forever: bool = False,
         takes_turns: bool = True,
-        waits_for_grants: bool = True,
-        on_failure: Callable[[], None] | None = None,
     ) -> T:
-        """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
+        """Returns the decoded response. The request must be safe to repeat."""
         return await self.retry(
-            lambda url, credentials: self.attempt(url, credentials, method, path, decode, body=body, wait=wait),
+            lambda url, credentials: self.attempt(url, credentials, method, path, decode, body=body),
             topics,
-            renews=renews,
             forever=forever,
             takes_turns=takes_turns,
-            waits_for_grants=waits_for_grants,
-            on_failure=on_failure,
         )
 
     async def attempt(
@@ -155,34 +137,16 @@ class Transport:
         decode: Callable[[Response], T],
         *,
         body: Mapping[str, object] | None = None,
-        wait: float = 0,
+        stream: str | None = None,
     ) -> T:
-        """Sends a request with a JSON body once."""
+        """Sends a request with a JSON body once. `stream` is the content type of the stream that it asks for."""
         if body and credentials.grants:  # A header has no room for many.
             body = {**body, "grants": credentials.grants}
             credentials = Credentials(credentials.token, ())
         encoded = b"" if body is None else json.dumps(body).encode()
-        return await self.send(url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait)
-
-    async def open_stream(self, url: str, credentials: Credentials, query: Mapping[str, object]) -> Stream:
-        """Asks once for a stream of events."""
-
-        def checked(response: Response) -> Stream:
-            if not (response.stream and response.headers["Content-Type"].startswith(STREAM_HEADERS["Accept"])):
-                raise ValueError("This is not a stream of events.")
-            return response.stream
-
-        body = json.dumps(query).encode()
+        headers = JSON_HEADERS | {"Accept": stream} if stream else JSON_HEADERS
         return await self.send(
-            url,
-            credentials,
-            "POST",
-            "/v1/events",
-            checked,
-            body=body,
-            headers=STREAM_HEADERS,
-            wait=SILENCE,
-            streams=True,
+            url, credentials, method, path, decode, body=encoded, headers=headers, streams=bool(stream)
         )
 
     @contextlib.asynccontextmanager
@@ -204,11 +168,9 @@ class Transport:
         attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]],
         topics: Sequence[str],
         *,
-        renews: Renewal = "all",
         forever: bool = False,
         takes_turns: bool = False,
-        waits_for_grants: bool = True,
-        on_failure: Callable[[], None] | None = None,
+        on_failure: Callable[[TidingsError], None] | None = None,
     ) -> T:
         """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
         deadline = time.monotonic() + self.retry_for
@@ -220,20 +182,20 @@ class Transport:
             grants: dict[str, str] = {}
             url = self.url
             try:
-                grants = await (self.grants(topics, "subscribe") if waits_for_grants else self._prompt_grants(topics))
+                grants = await self.grants(topics, "subscribe")
                 async with self._turn() if takes_turns else contextlib.nullcontext():
                     url = self.url  # Only now, because an earlier turn may have found that a node hangs.
                     token = await self.token()
                     return await self.run(attempt(url, Credentials(token, tuple(filter(None, grants.values())))))
             except (AuthenticationError, ForbiddenError):
-                if has_renewed or not self.discard(token, grants if renews == "all" else {}):
+                if has_renewed or not self.discard(token, grants):
                     raise
                 has_renewed = True
                 continue
             except (UnavailableError, AddressError) as error:
                 failure = error
             if on_failure:
-                on_failure()
+                on_failure(failure)
             if not forever and is_beyond(failure, deadline):
                 raise failure
             has_renewed = False
@@ -261,6 +223,10 @@ class Transport:
     @property
     def has_grants(self) -> bool:
         return self._grants is not None
+
+    @property
+    def has_token_function(self) -> bool:
+        return isinstance(self._token, TokenCache)
 
     @property
     def needs_new_token(self) -> bool:
@@ -358,18 +324,19 @@ class Transport:
                 raise failure_of("grants", error) from error
             raise
 
-    async def _prompt_grants(self, filters: Sequence[str]) -> dict[str, str]:
-        """Raises `MissingGrantsError` where `grants` would wait for long, or fail."""
+    async def await_grants(self, filters: Sequence[str]) -> None:
+        """Like `grants`, but gives up soon, and only reports a failure. Call `known_grants` for the result."""
         if not self._grants or not (topics := needing_grants(filters, await self.token(), "subscribe")):
-            return {}
+            return
         try:
             async with asyncio.timeout(MAX_GRANT_WAIT) as patience:
-                return await self.run(self._grants.get(topics))
+                await self._grants.get(topics)
         except Exception as error:
-            self.check_open()
             if not patience.expired():
                 self._report_retry(failure_of("grants", error), 0)
-            raise MissingGrantsError(self._grants.missing(topics)) from error
+
+    def known_grants(self, filters: Sequence[str], token: str | None) -> dict[str, str | None]:
+        return self._grants.known(needing_grants(filters, token, "subscribe")) if self._grants else {}
 
     async def token(self) -> str | None:
         if not isinstance(self._token, TokenCache):
@@ -391,7 +358,6 @@ class Transport:
         *,
         body: bytes,
         headers: Mapping[str, str],
-        wait: float = 0,
         streams: bool = False,
     ) -> T:
         """Makes one attempt. With `streams`, a successful response has a stream, which the caller must close."""
@@ -404,7 +370,7 @@ class Transport:
                     "The token contains a line break or another character that is not allowed in an HTTP header. Check it."
                 )
             fields["Authorization"] = "Bearer " + token.strip()
-        response = await self._connections.request(url, method, path, fields, body, wait, streams)
+        response = await self._connections.request(url, method, path, fields, body, streams)
         try:
             is_already_gone = method == "DELETE" and response.status in (404, 410) and _is_problem(response)
             has_no_value = response.status == 404 and "Tidings-Head" in response.headers
@@ -423,6 +389,12 @@ class Transport:
 
 class _BusyError(UnavailableError):
     retry_after = 0
+
+
+def closed_error() -> TidingsError:
+    error = TidingsError("The client is closed. Create a new one.")
+    error.outcome = "unknown"
+    return error
 
 
 def retry_after(failure: TidingsError) -> int:
@@ -480,13 +452,10 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], header
     else:
         error = _not_a_node(url, status)
     error.status = status
-    error._refusals = refusals_of(url, problem)
+    error._refusals = {each["topic"]: refusal_of_filter(url, each) for each in problem.get("refused", ())}
     return error
 
 
-def refusals_of(url: str, document: Mapping[str, Any]) -> dict[str, TidingsError]:
-    """Returns the error of each filter that a node has skipped."""
-    return {
-        each["topic"]: refusal(url, "/v1/events", each["status"], each | {"topics": [each["topic"]]})
-        for each in document.get("refused", ())
-    }
+def refusal_of_filter(url: str, problem: Mapping[str, Any]) -> TidingsError:
+    """Returns the error of a filter that a node has skipped."""
+    return refusal(url, "/v1/events", problem["status"], {**problem, "topics": [problem["topic"]]})

@@ -35,6 +35,7 @@ LONGEST_REASON = 500  # characters
 HEALTHY_STREAM = 10  # seconds after which the end of a stream no longer adds to the backoff
 LEAVE_WITHIN = 5  # seconds after which a worker that stops just closes its stream
 LEAVE_AGAIN = 0.25  # seconds. The request can arrive before the worker has joined
+NDJSON = "application/x-ndjson"
 NOT_JOBS = ("tidings.closed", "tidings.cleared")
 
 _Reader = Callable[[Response], None]
@@ -192,7 +193,15 @@ class Worker:
             "holding": [f"{job.position}:{job.attempt}:{job.topic}" for job in self._own_jobs()],
         }
         try:
-            return await self._transport.open_stream(url, credentials, parameters)
+            return await self._transport.attempt(
+                url,
+                credentials,
+                "POST",
+                "/v1/events",
+                lambda each: each.stream_of(NDJSON),
+                body=parameters,
+                stream=NDJSON,
+            )
         except TidingsError:
             self._stream_id = None
             raise
@@ -200,7 +209,7 @@ class Worker:
     async def _read(self, stream: Stream) -> UnavailableError | None:
         """Returns why the stream has broken, or None if the node has ended it."""
         try:
-            while lines := await stream.read():
+            while lines := await stream.read(b"\n"):
                 for line in lines:
                     self._handle(parse_json(line))
         except UnavailableError as error:

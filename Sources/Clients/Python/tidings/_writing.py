@@ -24,10 +24,10 @@ from ._errors import (
     UnavailableError,
 )
 from ._messages import Message
-from ._polling import Poller
+from ._history import read_history
 from ._publishing import Publisher
 from ._runs import FIRST_EVENT, JOINED, OMITTED, PROGRESS, STARTED, Piece, RunError, queued_at
-from ._subscription import AsyncSubscription
+from ._subscription import subscribe
 from ._transport import LONGEST_RETRY, Transport, log
 
 LEASE = 20  # seconds after which the node ends the topic of a writer that has disappeared
@@ -278,8 +278,8 @@ class RunWriter:
         helpers = [asyncio.create_task(self._keep_lease())]
         try:
             try:
-                requests = await self._persist(lambda: self._link.read_from_start(f"{self._topic}/stop"))
-                if any(isinstance(item, Message) for item in requests._inbox.items):
+                requests = f"{self._topic}/stop"
+                if await self._persist(lambda: read_history(self._link.transport, requests, None, None, 1)):
                     self._request_stop()
                 else:
                     helpers.append(asyncio.create_task(self._watch(requests)))
@@ -415,11 +415,14 @@ class RunWriter:
         if self._is_relay:
             self._end("stopped")
 
-    async def _watch(self, requests: AsyncSubscription) -> None:
+    async def _watch(self, topic: str) -> None:
         try:
-            async for item in requests:
-                if isinstance(item, Message):
-                    return self._request_stop()
+            async with await subscribe(
+                self._link.transport, [topic], {"since": "earliest"}, is_patient=True
+            ) as requests:
+                async for item in requests:
+                    if isinstance(item, Message):
+                        return self._request_stop()
         except Exception as error:
             log.warning(
                 "The run %s continues, but can no longer be stopped: %s: %s", self._topic, type(error).__name__, error
@@ -448,12 +451,6 @@ class _Link:
     def __init__(self, transport: Transport) -> None:
         self.transport = transport
         self.publisher = Publisher(transport)
-        self._poller = Poller(transport)
-
-    async def read_from_start(self, topic: str) -> AsyncSubscription:
-        subscription = AsyncSubscription(self._poller, [topic])
-        await subscription._start({"since": "earliest"})
-        return subscription
 
 
 class Writers:
