@@ -35,8 +35,8 @@ type Config struct {
 	// Grants returns the user's grants for topics that the token does not allow. A backend needs none.
 	Grants GrantFunc
 
-	// RetryFor is how long a request is retried: one minute by default, and at most nine. A subscription or a worker
-	// that has started is retried without a limit.
+	// RetryFor is how long a request is retried: one minute by default, and at most nine. Subscriptions, states and a
+	// worker that has started are retried without a limit.
 	RetryFor time.Duration
 
 	// HTTPClient sends the requests, for example with your CA or with tracing. Its Timeout is ignored, because it

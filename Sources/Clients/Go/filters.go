@@ -231,9 +231,6 @@ func (s *Subscription) applyRefusals(p *plan, refusals []refusal) (repeat error)
 			renewed = append(renewed, f)
 		}
 	}
-	if failure := (*Error)(nil); errors.As(repeat, &failure) && time.Since(s.began) > s.client.retryFor {
-		s.finish(s.client.giveUp(failure))
-	}
 	s.prepare(renewed, nil)
 	s.prepare(delayed, delay)
 	for _, lose := range lost {

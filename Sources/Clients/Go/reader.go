@@ -147,7 +147,7 @@ func (s *Subscription) makePlan() *plan {
 func (s *Subscription) follow(p *plan) {
 	s.mu.Lock()
 	r := request{
-		forever: !slices.ContainsFunc(p.kept, func(f *filter) bool { return !isClosed(f.settled) }),
+		forever: true,
 		grows:   slices.ContainsFunc(p.added, func(f *filter) bool { return !f.isInitial }),
 		prove:   func(ctx context.Context) (proof, error) { return s.prove(ctx, p) },
 	}

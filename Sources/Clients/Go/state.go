@@ -46,6 +46,7 @@ type State struct {
 	client     *Client
 	filter     string
 	maxBytes   int
+	isPatient  bool // It retries beyond RetryFor.
 	connection *connection
 	life       context.Context
 	end        context.CancelCauseFunc
@@ -63,14 +64,29 @@ type State struct {
 	changes    changeQueue
 }
 
-// State loads the current values of all topics that match a filter, and returns when it has them all. The options may be
-// nil.
+// State loads the current values of all topics that match a filter, and returns when it has them all. During an outage,
+// it waits until ctx ends, and logs each retry. The options may be nil.
 //
 // The context limits only this call. The state stays current until you close it or its client.
 func (c *Client) State(ctx context.Context, filter string, options *StateOptions) (*State, error) {
-	o := orZero(options)
+	return c.startState(ctx, filter, orZero(options), true)
+}
+
+// Values reads the current values of all topics that match a filter once. Like [Client.Get], it gives up after
+// [Config.RetryFor]. The options may be nil.
+func (c *Client) Values(ctx context.Context, filter string, options *StateOptions) (map[string]*Message, error) {
+	s, err := c.startState(ctx, filter, orZero(options), false)
+	if err != nil {
+		return nil, err
+	}
+	s.Close()
+	values, _ := s.Snapshot()
+	return values, nil
+}
+
+func (c *Client) startState(ctx context.Context, filter string, o StateOptions, isPatient bool) (*State, error) {
 	s := &State{
-		client: c, filter: filter, maxBytes: cmp.Or(o.MaxBytes, maxStateBytes), values: newValueMap(),
+		client: c, filter: filter, maxBytes: cmp.Or(o.MaxBytes, maxStateBytes), values: newValueMap(), isPatient: isPatient,
 		connection: &connection{client: c, onChange: o.OnConnectionState},
 		loaded:     make(chan struct{}), stopped: make(chan struct{}), changed: make(signal, 1),
 		changes: changeQueue{byTopic: map[string]*list.Element{}},
@@ -174,7 +190,7 @@ func (s *State) run() {
 			sleep(s.life, reloadPause+rand.N(reloadPause)-time.Since(loadBegan))
 			q.Retained, s.loading, loadBegan = true, newValueMap(), time.Now()
 		}
-		stream, err := s.connection.open(s.life, q, request{forever: isClosed(s.loaded)})
+		stream, err := s.connection.open(s.life, q, request{forever: s.isPatient})
 		if stream == nil {
 			s.end(cmp.Or[error](err, errorf(ErrAddress, "The node has refused to follow %s. Upgrade the node.", s.filter)))
 			break

@@ -75,7 +75,6 @@ type Subscription struct {
 	running    context.Context // also ends with the last stream, while the inbox may still have messages
 	stop       context.CancelFunc
 	stopped    chan struct{}
-	began      time.Time
 	changed    signal // wakes the goroutine that reads the streams
 
 	mu            sync.Mutex
@@ -94,7 +93,8 @@ type Subscription struct {
 // Subscribe starts a subscription, and returns when it has started. A filter is a topic, in which "+" can stand for one
 // level and "#" for all remaining ones. The list can be empty, see [Subscription.Add]. The options may be nil.
 //
-// The context limits only this call. The subscription lasts until you close it or its client.
+// During an outage, Subscribe waits until ctx ends, and logs each retry. The context limits only this call: the
+// subscription lasts until you close it or its client.
 func (c *Client) Subscribe(ctx context.Context, filters []string, options *SubscribeOptions) (*Subscription, error) {
 	o := orZero(options)
 	if o.Consumer != "" {
@@ -106,7 +106,7 @@ func (c *Client) Subscribe(ctx context.Context, filters []string, options *Subsc
 	s := &Subscription{
 		client: c, options: o, inbox: newInbox(o.Start.cursor), connection: &connection{client: c, onChange: o.OnConnectionState},
 		stopped: make(chan struct{}), changed: make(signal, 1), cursor: o.Start.cursor, visibleCursor: o.Start.cursor,
-		isOpenEnded: len(filters) == 0, began: time.Now(),
+		isOpenEnded: len(filters) == 0,
 	}
 	s.life, s.end = c.lifeFrom(ctx)
 	s.running, s.stop = context.WithCancel(s.life)
@@ -136,7 +136,7 @@ func (c *Client) createConsumer(ctx context.Context, filters []string, o Subscri
 		Topics: filters, Consumer: o.Consumer, Ack: "explicit", Limit: 1, Newest: o.Newest,
 		Cursor: o.Start.cursor, Since: o.Start.since, Last: o.Start.last, Retained: o.Start.retained,
 	}
-	return c.call(ctx, request{path: "/v1/events", body: q, topics: filters}, &struct{}{})
+	return c.call(ctx, request{path: "/v1/events", body: q, topics: filters, forever: true}, &struct{}{})
 }
 
 func (s *Subscription) begin(names []string) []*filter {
@@ -148,7 +148,7 @@ func (s *Subscription) begin(names []string) []*filter {
 		}
 	}
 	if s.cursor != "" {
-		s.join(s.selectFilters(func(f *filter) bool { return slices.Contains(s.options.Added, f.name) })...)
+		s.prepare(s.selectFilters(func(f *filter) bool { return slices.Contains(s.options.Added, f.name) }), nil)
 	}
 	if len(names) == 0 {
 		s.connection.enter(Live)

@@ -12,14 +12,19 @@ export function fetchResumable(
 ): Promise<Response>;
 
 /**
- * Returns the newest response of a topic from its beginning, if it is running or has failed, and otherwise null. Once this
- * has resolved, aborting `signal` stops the model.
+ * Returns the newest response of a topic from its beginning, if it answers the last question in `messages`, and otherwise null. A
+ * finished response is returned only if `messages` ends with that question. Once this has resolved, aborting `signal` stops the model.
  */
 export function resume(client: Client, topic: string, options?: ResumeOptions): Promise<Response | null>;
 
 export interface ResumeOptions extends Abortable {
-  /** Also returns a response that is complete or stopped. Set it if the page does not have the answer to its last question. */
-  replayFinished?: boolean;
+  /** The messages that the page shows. Leave them out only if the topic has a single question, and `resumable` gets none. */
+  messages?: readonly ChatMessage[] | (() => readonly ChatMessage[]);
+}
+
+export interface ChatMessage {
+  id: string | number;
+  role: string;
 }
 
 /** A transport for `useChat` and `Chat` of Vercel's AI SDK, for a route that calls `resumable`. `stop()` stops the model. */
@@ -51,8 +56,8 @@ export interface ChatRequest {
   credentials?: RequestCredentials;
 }
 
-/** Except for `topic` and `replayFinished`, these are the options of the SDK's `DefaultChatTransport`. */
-export interface ChatTransportOptions<Message = unknown> extends Pick<ResumeOptions, "replayFinished"> {
+/** Except for `topic` and `messages`, these are the options of the SDK's `DefaultChatTransport`. */
+export interface ChatTransportOptions<Message = unknown> extends Pick<ResumeOptions, "messages"> {
   /** Returns the topic that your backend passes to `resumable` for this chat. */
   topic(chatId: string): string;
   /** `"/api/chat"` by default. */

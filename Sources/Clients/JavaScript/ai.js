@@ -1,7 +1,7 @@
 // Resumable responses in a page: it reads from Tidings what a backend has stored with `resumable`.
 //
 //   import { ChatTransport } from "tidings/ai";
-//   const transport = new ChatTransport(client, { topic: (chatId) => `chats/${user}/${chatId}` });
+//   const transport = new ChatTransport(client, { topic: (chatId) => `chats/${user}/${chatId}`, messages });
 //
 // It imports no framework. ai.d.ts describes the calls.
 
@@ -10,6 +10,8 @@ import { TidingsError, UnavailableError } from "./tidings.js";
 const STOPPED = "The response was stopped before its end.";
 const EXPIRED = "The beginning of the response has expired.";
 const OMITTED = "A part of the response could not be stored.";
+const UNMATCHED =
+  "Cannot tell which question the newest response answers. Pass 'question' to 'resumable', and 'messages' in the page.";
 
 /** A response has ended before it was complete. `state` is that of its run. */
 export class IncompleteError extends TidingsError {
@@ -34,12 +36,20 @@ export async function fetchResumable(client, url, { signal, fetch = globalThis.f
   });
 }
 
-export async function resume(client, topic, { signal, replayFinished = false } = {}) {
+export async function resume(client, topic, { signal, messages = undefined } = {}) {
   for (const run of runsToStop) if (run.startsWith(`${topic}/runs/`)) runsToStop.delete(run);
   const [announcement] = await newestEvents(client, topic, 1, signal);
-  const run = announcement?.data?.run;
+  const { run, question } = announcement?.data ?? {};
   if (!run) return null;
-  if (!replayFinished && (await isFinished(client, run, signal))) return null;
+  const shown = typeof messages === "function" ? messages() : messages;
+  if (Boolean(shown) !== (question !== undefined)) {
+    client.warn(Object.assign(new TidingsError(UNMATCHED), { topics: [topic] }));
+    return null;
+  }
+  // If the request for the page's last question has failed, the newest run is the answer to the question before.
+  if (shown && String(shown.filter(({ role }) => role === "user").at(-1)?.id) !== String(question)) return null;
+  const lacksAnswer = shown?.at(-1).role === "user";
+  if (!lacksAnswer && (await isFinished(client, run, signal))) return null;
   if (signal?.aborted) throw reasonOf(signal);
   return responseOf(client, run, signal);
 }
@@ -140,8 +150,8 @@ export class ChatTransport {
   }
 
   async reconnectToStream({ chatId, abortSignal }) {
-    const { topic, replayFinished } = this.#options;
-    const response = await resume(this.#client, topic(chatId), { signal: abortSignal, replayFinished });
+    const { topic, messages } = this.#options;
+    const response = await resume(this.#client, topic(chatId), { signal: abortSignal, messages });
     return response && chunkStreamOf(response);
   }
 

@@ -33,7 +33,10 @@ export function useSubscription<Data = unknown>(
   options?: SubscriptionHookOptions<Data>,
 ): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
 
-/** Returns the current values of a filter by topic, and keeps them equal to the node's. Each change brings a new map. */
+/**
+ * Returns the current values of a filter by topic, and keeps them equal to the node's. Each change brings a new view of
+ * the same map, so `values` works as a dependency. To keep the values of one moment, copy them with `new Map(values)`.
+ */
 export function useLiveState<Data = unknown>(
   client: Client | null,
   filter: string | null,

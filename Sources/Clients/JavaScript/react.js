@@ -97,10 +97,19 @@ export function useLiveState(client, filter, options = {}) {
   const { maxBytes } = options;
   const latest = useLatest(options);
   return useLive(client, filter && [filter, maxBytes], noValues, (update, signal) => {
-    const show = (state) => update({ values: new Map(state.values), isComplete: state.isComplete, error: state.error });
+    const show = (state) => update({ values: viewOf(state.values), isComplete: state.isComplete, error: state.error });
     const decode = (data, event) => (latest.current.decode ? latest.current.decode(data, event) : data);
     client.state(filter, show, { decode, maxBytes, signal });
   });
+}
+
+/**
+ * Returns the same map under a new identity, without copying it. `useMemo`, `memo` and the React Compiler compare
+ * identities, and would otherwise keep showing the old values.
+ */
+function viewOf(map) {
+  const isMethod = (name) => name !== "constructor" && typeof map[name] === "function";
+  return new Proxy(map, { get: (_, name) => (isMethod(name) ? map[name].bind(map) : map[name]) });
 }
 
 /** @type {typeof Hooks.useLoaded} */

@@ -158,6 +158,8 @@ export type ResponseBody =
   | Iterable<string | Uint8Array>;
 
 export interface ResumableOptions extends Pick<PublishOptions, "ttl"> {
+  /** The ID of the user's last message. A page resumes the response only if that is its own last question. */
+  question?: string | number;
   /** Milliseconds after which the response fails; one hour by default. */
   timeLimit?: number;
   /** A larger response fails; 64 MiB by default. */

@@ -183,9 +183,10 @@ class ServerClient extends Client {
   #workers = new Set();
 
   constructor(url, options = {}) {
-    const token = typeof options.token === "function" ? () => this.#standIn.loadToken() : options.token;
+    const source = Client.tokenSource(options.token);
+    const token = typeof source === "function" ? () => this.#standIn.loadToken() : source;
     super(url, { ...options, token });
-    this.#standIn = new StandIn(this, options.token);
+    this.#standIn = new StandIn(this, source);
   }
 
   async relay(topic, source, options) {
@@ -193,7 +194,7 @@ class ServerClient extends Client {
   }
 
   async resumable(topic, respond, options = {}) {
-    const { ttl, timeLimit = RESPONSE_TIME_LIMIT, maxBytes = LARGEST_RESPONSE, waitUntil } = options;
+    const { question, ttl, timeLimit = RESPONSE_TIME_LIMIT, maxBytes = LARGEST_RESPONSE, waitUntil } = options;
     if (typeof respond !== "function")
       throw new TypeError("Pass a function that returns the response. It receives the signal that stops the model.");
     const run = `${checkedTopic(topic)}/runs/${(await webCrypto()).randomUUID()}`;
@@ -204,7 +205,7 @@ class ServerClient extends Client {
       let timer;
       let fail = reject;
       const announce = async () => {
-        const published = this.publish(topic, { run }, { ttl });
+        const published = this.publish(topic, { run, question }, { ttl });
         resolve(published.then(() => ({ run })));
         await published;
         fail = (cause) => this.warn(responseFailure(run, cause));
@@ -257,8 +258,8 @@ class ServerClient extends Client {
     const path = `v1/consumers/${encodeURIComponent(name)}`;
     // A read with the name would begin at the last acknowledgement after each reconnect. So this one only creates it.
     const creation = { consumer: name, topics: [filters].flat(), since, ack: "explicit", limit: 1 };
-    await this.call("POST", "v1/events", creation, "cursor", signal);
-    const { cursor } = await this.call("GET", path, {}, "cursor", signal);
+    await this.callToStart("POST", "v1/events", creation, "cursor", signal);
+    const { cursor } = await this.callToStart("GET", path, {}, "cursor", signal);
     const describe = (event, { cursor }) => ({
       ...event,
       ack: async () => void (await this.call("POST", `${path}/ack`, { cursor }, "cursor")),
@@ -430,7 +431,8 @@ class RunWriter {
     if (this.signal?.aborted) stop();
     this.signal?.addEventListener("abort", stop);
     // A request to stop that came before this call counts as well.
-    const requests = this.client.subscribe(`${this.topic}/stop`, stop, { since: "earliest" });
+    // Nobody waits for this subscription, and the result of the run reports an outage.
+    const requests = this.client.subscribe(`${this.topic}/stop`, stop, { since: "earliest", onRetry() {} });
     let failure;
     try {
       this.#write();

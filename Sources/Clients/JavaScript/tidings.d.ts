@@ -4,32 +4,41 @@ export function connect(url?: Addresses, options?: ClientOptions): Client;
 /** Returns whether a filter, which can contain `+` and `#`, matches a topic. */
 export function matches(filter: string, topic: string): boolean;
 
+/** Return this from the function of `update` to clear the value. */
+export const CLEAR: unique symbol;
+
 /** With the addresses of several nodes, the client changes to the next when one fails. */
 export type Addresses = string | URL | readonly (string | URL)[];
 export type Filters = string | readonly string[];
 export type Grants = Record<string, string | null | undefined>;
 export type Transport = "websocket" | "sse" | "longpoll";
 
+/** A route of your application, with options for `fetch`. The status 401 means that the user has logged out. */
+export interface Route extends Pick<RequestInit, "method" | "headers" | "credentials" | "redirect"> {
+  url: string | URL;
+}
+
 export interface ClientOptions {
-  /** A token, or a function that returns one. The client calls it again before the token expires, and after a refusal. */
-  token?: string | (() => string | null | Promise<string | null>);
+  /** A token, or a route or function that returns one. The client asks again before the token expires, and after a refusal. */
+  token?: string | Route | (() => string | null | Promise<string | null>);
   /**
    * Returns the user's grants by topic, and leaves out the topics that it gets none for. The client calls it when it first uses topics that the token does
-   * not allow, with up to 500 at once, and again like `token`.
+   * not allow, with up to 500 at once, and again like `token`. A route gets the topics as a JSON array in a POST.
    */
-  grants?(topics: string[]): Grants | null | Promise<Grants | null>;
+  grants?: Route | ((topics: string[]) => Grants | null | Promise<Grants | null>);
   /** Sends the browser's cookies to a node on another origin, for `--access-cookie`. */
   withCredentials?: boolean;
   /** The transports to try, in order. */
   transports?: readonly Transport[];
   /** The name and data with which this client enters topics. Without `id`, it has the name of its user. */
   member?: { id?: string; data?: unknown };
-  /** Milliseconds for which a publish, `get`, `add` or `history` is retried; 60,000 by default. */
+  /** Milliseconds for which a publish, `get`, `update`, `values`, `add` or `history` is retried; 60,000 by default. */
   retryFor?: number;
   /** While the client is behind, all its subscriptions get only the newest message of each topic. */
   newest?: boolean;
   /** Replaces the global class, for example with that of the package `ws`. */
   WebSocket?: new (url: string, protocol: string) => unknown;
+  /** Without it, the client logs each retry while a subscription or a state waits for its start. */
   onStatus?(status: Status): void;
   /** Reports refused subscriptions and rooms that have no `onError` of their own, and each failure of `token` or `grants`. */
   onError?(error: TidingsError, refused?: Subscription | Room): void;
@@ -55,7 +64,7 @@ export class Client {
     handler: (event: TidingsEvent<Data>, subscription: Subscription) => void,
     options?: SubscribeOptions,
   ): Subscription;
-  /** Keeps a map of the current values of a filter equal to the node's. The handler is called after each change. */
+  /** Keeps a map of the current values of a filter equal to the node's. Changes that arrive together cause one call of the handler. */
   state<Data = unknown>(
     filter: string,
     handler?: (state: State<Data>, changes: StateChanges<Data>) => void,
@@ -81,6 +90,17 @@ export class Client {
   set(topic: string, data: unknown, options?: Omit<PublishOptions, "retain" | "stored">): Promise<Published>;
   /** Takes the current value from a topic. */
   clear(topic: string, options?: ClearOptions): Promise<Published>;
+  /**
+   * Changes a current value without overwriting another writer's change. `change` gets the data, or undefined if the topic
+   * has none. It returns the new data, `CLEAR`, or undefined to keep the value. After a conflict, it is called again.
+   */
+  update<Data = unknown>(
+    topic: string,
+    change: (data: Data | undefined, event?: TidingsEvent) => Edit<Data> | Promise<Edit<Data>>,
+    options?: UpdateOptions<Data>,
+  ): Promise<Updated<Data>>;
+  /** Reads the current values of a filter once. To follow their changes, use `state`. */
+  values<Data = unknown>(filter: string, options?: ValuesOptions<Data>): Promise<Map<string, TidingsEvent<Data>>>;
   /** Asks the producer of a topic to stop. */
   stop(topic: string, options?: Abortable): Promise<Published>;
   /** Watches the members of a topic. A client can watch each topic once. */
@@ -194,6 +214,28 @@ export interface StateOptions<Data = unknown> extends Abortable {
   maxBytes?: number;
   /** Gets the error that ends the state, each `InvalidValueError`, and failures of `token` or `grants`, which are retried. */
   onError?(error: TidingsError, state: State<Data>): void;
+}
+
+export interface ValuesOptions<Data = unknown> extends Pick<StateOptions<Data>, "maxBytes" | "signal"> {
+  /** Checks or converts the data of each value. If it throws, the call fails with an `InvalidValueError`. */
+  decode?(data: unknown, event: TidingsEvent): Data;
+}
+
+export type Edit<Data> = Data | typeof CLEAR | undefined;
+
+/** Like `set`, an update without `ttl` makes the value permanent. */
+export interface UpdateOptions<Data = unknown>
+  extends
+    Pick<PublishOptions, "ttl" | "type" | "contentType" | "properties" | "signal">,
+    Pick<ValuesOptions<Data>, "decode"> {}
+
+export interface Updated<Data = unknown> {
+  /** Whether the call has set or cleared the value. */
+  changed: boolean;
+  /** The data of the value that the call has stored or kept. */
+  data: Data | undefined;
+  /** The position of the write, if there was one. */
+  position?: string;
 }
 
 /** What travels beside the data of a message, on every transport. */

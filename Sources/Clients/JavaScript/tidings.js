@@ -421,6 +421,15 @@ function decodeValue(topic, headers, bytes) {
   return { ...Object.fromEntries(given), data: decodePayload(bytes, contentType) };
 }
 
+function decodedValue(event, decode) {
+  try {
+    return decode ? { ...event, data: decode(event.data, event) } : event;
+  } catch (cause) {
+    const detail = `The value of '${event.topic}' is not valid: ${cause?.message ?? cause}`;
+    throw Object.assign(new InvalidValueError(detail, { cause }), { topics: [event.topic] });
+  }
+}
+
 function decodeProperties(header) {
   const values = new Map();
   for (const pair of header.split("&")) {
@@ -763,7 +772,7 @@ class HTTP {
     return { ...this.#read(response, field), isBehind: response.headers.has("Tidings-Behind") };
   }
 
-  async retry(request, signal, retryFor = this.#options.retryFor ?? defaultRetryFor) {
+  async retry(request, signal, retryFor = this.#options.retryFor ?? defaultRetryFor, onRetry = undefined) {
     const deadline = Date.now() + retryFor;
     const late = () => new Error("no response in time");
     for (let attempt = 0; ; attempt += 1) {
@@ -778,6 +787,7 @@ class HTTP {
         if (error instanceof UnavailableError) this.failOver(origin);
         const limit = limitBeyond(deadline - Date.now(), error);
         if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
+        onRetry?.(error);
         await pause(error.delay ?? backoff(attempt), signal);
       }
     }
@@ -1713,6 +1723,14 @@ class Registry {
     callHandler(own ?? this.#options.onError ?? logError, error, owner);
   }
 
+  reportRetry(error, delay) {
+    const isUnheard = ({ hasStarted, options }) => !hasStarted && !options.onRetry;
+    if (!this.#options.onStatus && [...this.subscriptions].some(isUnheard)) {
+      console.warn(`tidings: ${error.message} Retrying in ${Math.round(delay)} ms.`);
+    }
+    for (const { options } of this.subscriptions) options.onRetry?.(error);
+  }
+
   reportCredentialsFailure(error) {
     const needsAnswer = (owner) => error.topics?.some((topic) => owner.stays?.has(topic) ?? owner.topic === topic);
     for (const owner of [...this.subscriptions, ...this.rooms.values()]) {
@@ -2112,9 +2130,61 @@ const transports = {
   },
 };
 
-// src/credentials.js
+// src/routes.js
 
 const credentialsTimeout = 10_000; // for a call of `token` or `grants`
+
+function tokenSource(option) {
+  if (!isRoute("token", option)) return option;
+  return async () => {
+    const text = await askRoute(option, { method: "GET" }, [401, 403]);
+    if (!text || !/^\s*["{]/.test(text)) return text;
+    const json = JSON.parse(text);
+    const token = typeof json === "string" ? json : json.token;
+    if (typeof token === "string" || token === null) return token;
+    throw new TypeError('the route must return the token as text, as a JSON string, or as {"token": TOKEN}');
+  };
+}
+
+function grantsSource(option) {
+  if (typeof option === "string" && option) throw notARoute("grants");
+  if (!isRoute("grants", option)) return option;
+  return async (topics) => {
+    const request = { method: "POST", headers: { "content-type": "application/json" }, body: JSON.stringify(topics) };
+    return JSON.parse((await askRoute(option, request, [401])) ?? "null");
+  };
+}
+
+function isRoute(name, option) {
+  if (option?.url) return true;
+  if (option?.href || option?.constructor === Object) throw notARoute(name);
+  return false;
+}
+
+function notARoute(name) {
+  return new TypeError(`To fetch the ${name} from a route of your application, write ${name}: { url: "/${name}" }.`);
+}
+
+function askRoute({ url, headers, ...init }, request, loggedOutStatuses) {
+  const ask = async (signal) => {
+    const all = { ...request.headers };
+    new Headers(headers).forEach((value, name) => {
+      all[name] = value;
+    });
+    const response = await fetch(url, { ...withoutCache(), ...request, ...init, headers: all, signal });
+    const text = await response.text();
+    const isPage = /^\s*</.test(text);
+    const isLoginPage = response.type === "opaqueredirect" || (response.ok && response.redirected && isPage);
+    if (isLoginPage || loggedOutStatuses.includes(response.status)) return null;
+    if (!response.ok) throw new Error(`the route returned the status ${response.status}`);
+    if (isPage) throw new Error("the route returned an HTML page. Check its URL");
+    return text;
+  };
+  return withTimeout(ask, { timeout: credentialsTimeout, late: () => new Error("the route did not respond") });
+}
+
+// src/credentials.js
+
 const tokenRenewalMargin = 30_000; // before its expiry
 const maximumTopicsPerCall = 500; // web frameworks accept bodies of about 100 kB
 const callsAfterFailure = 8; // over which the topics of failed calls are spread
@@ -2130,7 +2200,7 @@ class Token {
   #allowed = {}; // its claim `tidings`
 
   constructor(source, listener) {
-    this.#source = source;
+    this.#source = tokenSource(source);
     this.#listener = listener;
   }
 
@@ -2202,7 +2272,7 @@ class Grants {
   #capacity = maximumUnusedGrants;
 
   constructor(source, token, listener) {
-    this.#source = source;
+    this.#source = grantsSource(source);
     this.#token = token;
     this.#listener = listener;
   }
@@ -3108,6 +3178,7 @@ class Connection {
   #isUpdatePlanned = false;
   #isAway = false; // The page is in the back/forward cache.
   #failures = 0; // in a row
+  #tokenFailure = null; // which the application already knows from `onError`
   #hasNewToken = false; // since a WebSocket was refused
   #fallback = { index: 0, until: 0, duration: firstFallbackTime };
   #session = null;
@@ -3249,7 +3320,11 @@ class Connection {
       try {
         const lack = transport.lack(options);
         if (lack) throw new UnavailableError(`This platform has no ${lack}.`);
-        const currentToken = await abortable(token.get(), scope.signal);
+        const noteFailure = (failure) => {
+          this.#tokenFailure = failure;
+          throw failure;
+        };
+        const currentToken = await abortable(token.get().catch(noteFailure), scope.signal);
         isTransportToBlame = true;
         error = undefined;
         await session.run(currentToken);
@@ -3280,6 +3355,7 @@ class Connection {
     const scope = this.#beginStep();
     if (!this.#isAway) scope.after(delay, () => scope.end());
     this.setStatus({ state: "connecting", transport: undefined, retryIn: Math.round(delay), error });
+    if (error && error !== this.#tokenFailure) this.#context.registry.reportRetry(error, delay);
     return new Promise((resolve) => onAbort(scope.signal, resolve));
   }
 
@@ -4017,6 +4093,7 @@ function isTextPiece({ type, data }) {
 // src/state.js
 
 const shortestReloadPause = 250; // Deleting 1,000 topics sends many notices.
+const reportInterval = 16; // one frame of a screen
 const sleepCheckInterval = 5_000;
 const shortestNoticedSleep = 2_000;
 
@@ -4052,11 +4129,13 @@ class State {
   #isOutdated = false; // Something has happened that no event shows.
   #failedLoads = 0; // in a row
   #unreported = null; // by topic, whether it had an entry at the last report
+  #reportedAt = -Infinity;
   #waiters = [];
   #closingReason;
   #clockOffset = null; // while values with a time to live are watched
 
   constructor(client, filter, handler, options) {
+    if (typeof filter !== "string") throw new TypeError("Pass one filter, such as 'lots/+'.");
     this.filter = filter;
     this.#client = client;
     this.#handler = handler;
@@ -4088,6 +4167,7 @@ class State {
       onLive: () => this.#catchUp(),
       onGap: () => this.#outdate(),
       onStale: () => this.#outdate(),
+      onRetry: this.#options.onRetry,
       onSetAside: () => this.#setComplete(false),
       onError: (error) => (error instanceof RefusedError ? this.#fail(error) : this.#tell(error, { isFinal: false })),
     });
@@ -4152,12 +4232,10 @@ class State {
 
   #entryFor(event, table) {
     const entry = { event, bytes: sizeOf(event) };
-    const { decode } = this.#options;
     try {
-      entry.value = decode ? { ...event, data: decode(event.data, event) } : event;
-    } catch (cause) {
-      const detail = `The value of '${event.topic}' is not valid: ${cause?.message ?? cause}`;
-      entry.error = Object.assign(new InvalidValueError(detail, { cause }), { topics: [event.topic] });
+      entry.value = decodedValue(event, this.#options.decode);
+    } catch (error) {
+      entry.error = error;
     }
     if (event.ttl) this.#expireAt(clocks().awake + Number.parseInt(event.ttl, 10), table, entry);
     return entry;
@@ -4198,27 +4276,38 @@ class State {
   #setComplete(isComplete) {
     if (this.isComplete === isComplete || this.#lifetime.hasEnded) return;
     this.isComplete = isComplete;
-    this.#planReport();
+    this.#reportNow();
     if (isComplete) for (const { resolve } of this.#waiters.splice(0)) resolve(this);
   }
 
 
   #planReport() {
     if (this.#unreported) return;
-    this.#unreported = new Map();
-    queueMicrotask(() => {
-      const changes = { changed: [], removed: [], invalid: [] };
-      for (const [topic, hadEntry] of this.#unreported) {
-        const { value, error } = this.#shown.entries.get(topic) ?? {};
-        if (value) changes.changed.push(value);
-        else if (hadEntry) changes.removed.push(topic);
-        if (error) changes.invalid.push(error);
-      }
-      this.#unreported = null;
-      if (this.#lifetime.hasEnded && !this.error) return;
-      callHandler(this.#handler, this, changes);
-      for (const error of changes.invalid) this.#tell(error, { isFinal: true });
-    });
+    const planned = new Map();
+    this.#unreported = planned;
+    this.#lifetime.after(Math.max(0, this.#reportedAt + reportInterval - clocks().awake), () => this.#report(planned));
+  }
+
+  #reportNow() {
+    this.#unreported ??= new Map();
+    const planned = this.#unreported;
+    queueMicrotask(() => this.#report(planned));
+  }
+
+  #report(planned) {
+    if (this.#unreported !== planned) return;
+    this.#unreported = null;
+    if (this.#lifetime.hasEnded && !this.error) return;
+    const changes = { changed: [], removed: [], invalid: [] };
+    for (const [topic, hadEntry] of planned) {
+      const { value, error } = this.#shown.entries.get(topic) ?? {};
+      if (value) changes.changed.push(value);
+      else if (hadEntry) changes.removed.push(topic);
+      if (error) changes.invalid.push(error);
+    }
+    callHandler(this.#handler, this, changes);
+    for (const error of changes.invalid) this.#tell(error, { isFinal: true });
+    this.#reportedAt = clocks().awake;
   }
 
   #tell(error, { isFinal }) {
@@ -4231,7 +4320,7 @@ class State {
     const isAwaited = this.#waiters.length > 0;
     this.error = error;
     this.#end(error);
-    this.#planReport();
+    this.#reportNow();
     this.#tell(error, { isFinal: !isAwaited });
   }
 
@@ -4333,6 +4422,10 @@ class Subscription {
 
   get startedStays() {
     return [...this.stays.values()].filter(({ isPending }) => !isPending);
+  }
+
+  get hasStarted() {
+    return this.#unstarted === null;
   }
 
   get keepsState() {
@@ -4541,6 +4634,57 @@ function checkedCursor(cursor) {
   return cursor;
 }
 
+// src/values.js
+
+export const CLEAR = Symbol.for("tidings.clear");
+
+const firstConflictPause = 10;
+const longestConflictPause = 1_000;
+
+async function updateValue(client, retryFor, topic, change, options) {
+  if (typeof change !== "function") throw new TypeError("Pass a function that returns the new value of the topic.");
+  const { decode, signal, ttl, type, contentType, properties } = options;
+  const deadline = Date.now() + retryFor;
+  for (let conflicts = 0; ; conflicts += 1) {
+    const { value, version: ifMatch } = await client.get(topic, { signal });
+    const current = value && decodedValue(value, decode).data;
+    const data = await abortable(change(current, value), signal);
+    if (data === null) throw new TypeError("The function returned null. Return CLEAR, or undefined to keep the value.");
+    if (data === undefined || (data === CLEAR && !value)) return { changed: false, data: current };
+    try {
+      const { position } = await (data === CLEAR
+        ? client.clear(topic, { ifMatch, signal })
+        : client.set(topic, data, { ifMatch, signal, ttl, type, contentType, properties }));
+      return { changed: true, data: data === CLEAR ? undefined : data, position };
+    } catch (error) {
+      if (!(error instanceof ConflictError)) throw error;
+      if (Date.now() >= deadline) {
+        const message = `Could not update '${topic}' within ${retryFor / 1000} s: other writers changed it first. Try again, or spread the writes over more topics.`;
+        throw copyOf(error, { message });
+      }
+    }
+    await pause(Math.random() * Math.min(longestConflictPause, firstConflictPause * 2 ** conflicts), signal);
+  }
+}
+
+async function readValues(client, retryFor, filter, options) {
+  const { decode, maxBytes, signal } = options;
+  const scope = new Scope(signal);
+  const deadline = Date.now() + retryFor;
+  const giveUpIfLate = (error) => {
+    if (!(error instanceof UnavailableError)) return;
+    const limit = limitBeyond(deadline - Date.now(), /** @type {any} */ (error));
+    if (limit || Date.now() >= deadline) scope.end(limit ?? error);
+  };
+  const once = { maxBytes, signal: scope.signal, onError: giveUpIfLate, onRetry: giveUpIfLate };
+  try {
+    const { values } = await new State(client, filter, undefined, once).whenComplete();
+    return new Map([...values].map(([topic, event]) => [topic, decodedValue(event, decode)]));
+  } finally {
+    scope.end();
+  }
+}
+
 // src/client.js
 
 export function connect(url, options) {
@@ -4601,7 +4745,6 @@ export class Client {
   }
 
   state(filter, handler, options = {}) {
-    if (typeof filter !== "string") throw new TypeError("A state has one filter, such as 'lots/+'.");
     return new State(this, filter, handler, options);
   }
 
@@ -4633,6 +4776,14 @@ export class Client {
   clear(topic, options = {}) {
     const { ifMatch, key, signal } = options;
     return this.publish(topic, undefined, { type: clearedType, ifMatch, key, signal });
+  }
+
+  update(topic, change, options = {}) {
+    return updateValue(this, this.#registry.retryFor, topic, change, options);
+  }
+
+  values(filter, options = {}) {
+    return readValues(this, this.#registry.retryFor, filter, options);
   }
 
   stop(topic, options = {}) {
@@ -4667,6 +4818,8 @@ export class Client {
   }
 
 
+  static tokenSource = tokenSource;
+
   get base() {
     return this.#context.http.origin;
   }
@@ -4690,6 +4843,12 @@ export class Client {
   call(method, path, parameters, field, signal) {
     const { http } = this.#context;
     return http.retry((attempt) => http.call(method, path, parameters, field, attempt), signal);
+  }
+
+  callToStart(method, path, parameters, field, signal) {
+    const { http } = this.#context;
+    const request = (attempt) => http.call(method, path, parameters, field, attempt);
+    return http.retry(request, signal, Infinity, (error) => this.warn(error));
   }
 
   warn(error) {

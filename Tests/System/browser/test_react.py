@@ -267,6 +267,13 @@ class ReactTests(BrowserTestCase):
         page.until("shown() === 'A,B'")
         self.assertEqual(self.node.request("DELETE", "/v1/streams/lots/a", None, headers)[0], 204)
         page.until("shown() === 'B'")
+        # A change brings a map with a new identity, but no copy.
+        page.run("window.before = seen.lots.values")
+        self.node.request("PUT", "/v1/topics/lots/c", "c", headers)
+        page.until("shown() === 'B,C'")
+        assert page.evaluate(
+            "[before !== seen.lots.values, before instanceof Map, before.size, new Map(before).get('lots/c').data]"
+        ) == [True, True, 2, "C"]
         page.run("renders.length = 0; follow('lots/#/b')")
         page.until("seen.lots.error?.name === 'InvalidRequestError'")
         self.assertTrue(page.evaluate("renders.every(({ values, isComplete }) => values.size === 0 && !isComplete)"))

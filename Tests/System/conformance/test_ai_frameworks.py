@@ -41,13 +41,14 @@ PAGES = """
       for (const frame of frames) if (frame.startsWith("data: ")) yield JSON.parse(frame.slice(6));
     }
   }
+  const messages = [{ id: "1", role: "user" }];
   globalThis.Page = class {
     shown = ["", null];
     button = new AbortController();
     constructor(format, id, user = "ann") {
       Object.assign(this, { format, id, topic: `chats/ann/${id}`, headers: { user, "Content-Type": "application/json" } });
       this.client = connect(url, { token: async () => (await fetch(`${backend}/api/token`, { headers: { user } })).json() });
-      this.transport = new ChatTransport(this.client, { api: `${backend}/api/chat`, topic: () => this.topic, headers: { user } });
+      this.transport = new ChatTransport(this.client, { api: `${backend}/api/chat`, topic: () => this.topic, messages, headers: { user } });
     }
     ask(text) {
       const { id, headers, button: { signal } } = this;
@@ -61,7 +62,7 @@ PAGES = """
       const { signal } = this.button;
       return this.show(this.format === "sdk"
         ? this.transport.reconnectToStream({ chatId: this.id, abortSignal: signal })
-        : resume(this.client, this.topic, { signal }).then(eventsOf));
+        : resume(this.client, this.topic, { signal, messages }).then(eventsOf));
     }
     show(chunks) {
       (async () => {

@@ -4,6 +4,7 @@ All libraries run each case at the same time, so that they live through the same
 """
 
 import collections
+import concurrent.futures
 import itertools
 import json
 import pathlib
@@ -18,8 +19,8 @@ import pytest
 
 from harness.access import create_grant, create_token
 from harness.node import BINARY, Node, free_port, until
-from harness import clients_cluster
-from harness.clients import PATIENCE, website
+from harness import clients_cluster, search
+from harness.clients import PATIENCE, LastBytes, website
 from harness.clients_cluster import RULES, needs, numbers, token
 from harness.splitting import split
 
@@ -159,6 +160,30 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 broker.start(wait=False)
 
         self.exchange_during(self.first.kill, lambda: self.cluster.leader_of(0).kill(), kill_brokers)
+
+    def test_shared_counter(self):
+        """20 clients add to one counter with `update`, through lost responses and a killed leader. It has each call once"""
+
+        def add(library):
+            client = library.connect(library.url, retry_for=5 * PATIENCE)
+            for _ in range(additions):
+                library.send("update", client=client.name, topic=topic, edit="add").result(5 * PATIENCE)
+                if next(finished) == 5 * additions:
+                    self.cluster.leader_of(shard).kill()
+
+        def lose_some(data):
+            is_lost = b'"results"' in data and next(responses) % 10 == 0
+            return LastBytes() if is_lost else data
+
+        topic, additions = "open/counter", 3 if search.TAKES_SAMPLES else 50
+        finished, responses = itertools.count(1), itertools.count(1)
+        shard = int(self.second.publish(topic, "not a value")["position"].split(".")[0])
+        for library in self.libraries.values():
+            library.balancer.edit = lose_some
+        with concurrent.futures.ThreadPoolExecutor(20) as pool:
+            list(pool.map(add, itertools.islice(itertools.cycle(self.libraries.values()), 20)))
+        library = next(iter(self.libraries.values()))
+        assert library.connect(library.url).call("get", topic=topic)["value"]["json"] == {"n": [20 * additions]}
 
     @pytest.mark.sampled
     def test_drain(self):

@@ -1,11 +1,12 @@
 """Shared cases for all client libraries: reading and writing current values, and the state that follows them."""
 
 import concurrent.futures
-
+import itertools
+import json
 import random
 
 from harness import clients_cluster
-from harness.clients import PATIENCE, Failure
+from harness.clients import PATIENCE, Failure, LastBytes
 from harness.stored import succeed
 from harness.node import Node, until
 
@@ -71,6 +72,123 @@ class StateTests(clients_cluster.AdaptersTestCase):
             with concurrent.futures.ThreadPoolExecutor(3) as pool:
                 list(pool.map(increment, range(6)))
             self.assertEqual(read()[0], {"n": [6]})
+
+        self.each(check)
+
+    def test_update(self):
+        """`update` creates, changes, keeps and clears a value. After an error of its function or of the value, it writes nothing"""
+
+        def check(library):
+            def update(edit, **options):
+                return client.call("update", topic=library.topic, edit=edit, **options)
+
+            def read():
+                current = client.call("get", topic=library.topic)
+                return current["value"] and current["value"].get("json"), current["version"]
+
+            client = library.connect(library.url)
+            changed, unchanged = {"changed": True, "calls": 1}, {"changed": False, "calls": 1}
+            assert (update("keep"), update("clear"), read()) == (unchanged, unchanged, (None, "0"))
+            assert update("add", ttl=3_600) == changed
+            assert "Tidings-TTL" in self.node.get(f"/v1/topics/{library.topic}")[1]
+            assert update("add") == changed
+            assert "Tidings-TTL" not in self.node.get(f"/v1/topics/{library.topic}")[1]
+            before = read()
+            self.fails("ConflictError", "from the function", lambda: update("throw"))
+            assert (update("keep"), read(), before[0]) == (unchanged, before, {"n": [2]})
+            assert (update("clear"), read()[0]) == (changed, None)
+
+            set_value(self.node, library.topic, "no counter")
+            before = read()
+            self.fails("InvalidValueError", library.topic, lambda: update("add"))
+            assert read() == before
+
+        self.each(check)
+
+    def test_update_with_trouble(self):
+        """Only a conflict calls the function again, and only for `retryFor`. A lost response resends the write, or ends as unknown"""
+
+        def check(library):
+            def add(client):
+                return client.call("update", topic=library.topic, edit="add")
+
+            def count():
+                return json.loads(self.node.get(f"/v1/topics/{library.topic}")[2])["n"][0]
+
+            def overtake(data):
+                if b'"ifMatch"' in data and next(overtakes, False):
+                    set_value(self.node, library.topic, '{"n":[10]}', {"Content-Type": "application/json"})
+                return data
+
+            def lose(data):
+                return LastBytes() if b'"results"' in data and next(losses, False) else data
+
+            patient, hasty = library.connect(library.url), library.connect(library.url, retry_for=0.5)
+            library.balancer.edit_request, library.balancer.edit = overtake, lose
+            overtakes, losses = iter([True] * 2), iter([])
+            assert (add(patient)["calls"], count()) == (3, 11)
+            losses = iter([True] * 2)
+            assert (add(patient)["calls"], count(), list(losses)) == (1, 12, [])
+            losses = itertools.repeat(True)
+            assert self.fails("UnavailableError", ".", lambda: add(hasty)).outcome == "unknown"
+            until(lambda: count() == 13, PATIENCE, "the write whose response was lost")
+
+            overtakes, losses = itertools.repeat(True), iter([])
+            assert self.fails("ConflictError", "other writers", lambda: add(hasty)).outcome == "refused"
+            assert count() == 10
+
+        self.each(check)
+
+    def test_values_once(self):
+        """`values` returns all current values, leaves no stream open, and gives up in an outage"""
+
+        def check(library):
+            values = {f"{library.topic}/{number}": str(number) for number in range(3)}
+            for topic, text in values.items():
+                set_value(self.node, topic, text)
+            self.node.publish(f"{library.topic}/message", "not a value")
+            client, filter = library.connect(library.url), f"{library.topic}/+"
+            assert client.call("readValues", filter=filter) == values
+            assert client.call("readValues", filter=f"{library.topic}/none/+") == {}
+            until(lambda: not library.balancer.reading, PATIENCE, "the streams to end")
+            self.fails("TooLargeError", "narrower", lambda: client.call("readValues", filter=filter, maxBytes=1_000))
+            self.fails("InvalidRequestError", "#", lambda: client.call("readValues", filter="open/#/b"))
+
+            library.balancer.ports = []
+            library.balancer.cut()
+            hasty = library.connect(library.url, retry_for=0.2)
+            self.fails("UnavailableError", ".", lambda: hasty.call("readValues", filter=filter))
+
+        self.each(check)
+
+    def test_start_during_outage(self):
+        """A state and a subscription wait for their node beyond `retryFor`, and report each retry"""
+
+        def check(library):
+            set_value(self.node, library.topic, "patient")
+            cursor = self.node.publish(f"{library.topic}/other", "")["cursor"]
+            starts = {
+                "state": ("state", {"filter": library.topic}),
+                "earliest": ("subscribe", {"filters": [library.topic], "since": "earliest"}),
+                "added": ("subscribe", {"filters": ["a", "b"], "cursor": cursor, "added": ["b"], "continues": True}),
+            }
+            if "consumers" in library.features:
+                starts["consumer"] = ("subscribe", starts["earliest"][1] | {"consumer": library.name})
+            library.balancer.ports, clients, replies = [], [], []
+            for name, (op, arguments) in starts.items():
+                clients.append(library.connect(library.url, retry_for=0.001))
+                replies.append(library.send(op, name=name, client=clients[-1].name, **arguments))
+
+            def has_retried():
+                assert [reply.exception() for reply in replies if reply.done()] == []
+                return all(len(library.call("reported", name=client.name)) >= 2 for client in clients)
+
+            until(has_retried, PATIENCE, "two retries of each client")
+            library.balancer.ports = [self.node.port]
+            for reply in replies:
+                reply.result(PATIENCE)
+            assert library.call("values", name="state")["values"] == {library.topic: "patient"}
+            assert library.call("take", name="earliest", count=1)[0]["text"] == "patient"
 
         self.each(check)
 

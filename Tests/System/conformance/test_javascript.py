@@ -13,9 +13,11 @@ import socket
 import unittest
 
 from harness import javascript
-from harness.access import create_token
+from harness.access import create_grant, create_token
+from harness.clients import website
+from harness.documents import blocks
 from harness.javascript import NodeJS
-from harness.node import BINARY, Node, free_port, until
+from harness.node import BINARY, ROOT, Node, free_port, until
 
 TRANSPORTS = javascript.transports()
 
@@ -125,6 +127,108 @@ class ClientTests(JavaScriptTestCase):
         # This value arrives on the stream that the reload has opened.
         node.request("PUT", "/v1/topics/lots/c", "c")
         self.expect("got", ["true 2", "false 2", "true 1", "true 2"])
+
+    def test_burst_of_changes(self):
+        """JavaScript: a state reports changes together although each has arrived in a task of its own"""
+        reports = self.js.run(
+            """
+          const { State } = await import("%s/src/state.js");
+          const [reports, done] = [[], new AbortController()];
+          let receive, options;
+          const subscribe = (...given) => (([, receive, options] = given), { lifetime: done, unsubscribe() {} });
+          const state = new State({ subscribe }, "lots/+", (_, { changed }) => reports.push([performance.now(), changed.length]), {});
+          options.onLive();
+          await state.whenComplete();
+          for (let lot = 0; lot < 300; lot += 1) {
+            receive({ topic: `lots/${lot}`, position: `0.${lot + 1}`, data: lot, retain: true });
+            await new Promise(setImmediate);
+          }
+          while (reports.reduce((sum, [, count]) => sum + count, 0) < 300) await new Promise((resolve) => setTimeout(resolve));
+          state.close();
+          return reports;
+        """
+            % javascript.PACKAGE
+        )
+        # A timer of Node.js counts from the beginning of a turn, so single pauses can be shorter than 16 ms.
+        assert len(reports) <= 2 + (reports[-1][0] - reports[0][0]) / 8
+
+    def test_pending_edit(self):
+        """JavaScript: with the guide's recipe, an edit is shown at once, never vanishes, and is pending until the state has it"""
+        (block,) = (each for each in blocks(ROOT / "docs/guides/state.md") if each.words == ["pending.js"])
+        (self.project / "pending.js").write_text("\n".join(block.lines))
+        self.js.run(f"open('{self.node.url}')")
+        self.each("""
+          const { editable } = await import("./pending.js");
+          const topic = `pending/${transport}`;
+          const draw = (items) => {
+            const shown = `${items.get(topic)?.data} ${items.get(topic)?.isPending ?? false}`;
+            if (shown !== got.at(-1)) got.push(shown);
+          };
+          const timer = setTimeout;
+          // The recipe's timer would keep this process alive.
+          globalThis.setTimeout = (action, delay) => (delay === 5_000 ? timer(() => {}, 0) : timer(action, delay));
+          record.save = editable(client, topic, draw);
+          await record.save(topic, "milk");
+        """)
+        self.expect("got", ["milk true", "milk false"])
+
+    def test_update_result(self):
+        """JavaScript: `update` returns the data, refuses null, and can be aborted while its function hangs"""
+        assert self.js.run(f"""
+          const client = connect("{self.node.url}");
+          const summary = async (change, options) => {{
+            const {{ changed, data = null, position }} = await client.update("updated", change, options);
+            return [changed, data, Boolean(position)];
+          }};
+          const button = new AbortController();
+          return [await summary(async (count = 0) => count + 1), await summary(() => {{}}), await failure(summary(() => null)),
+            await failure(summary(() => new Promise(() => button.abort()), {{ signal: button.signal }})), await summary(() => CLEAR)];
+        """) == [[True, 1, True], [False, 1, False], "TypeError", "AbortError", [True, None, True]]
+
+    def test_routes(self):
+        """JavaScript: `{ url }` fetches the token and the grants, recognizes a logout, and reports other responses"""
+        secret = secrets.token_hex(32)
+        (self.project / "routes.secret").write_text(secret)
+        node = self.enterContext(Node("--jwt-secret-file", f"{self.project}/routes.secret"))
+        token = create_token(secret.encode(), "ann", 600, tidings={"subscribe": ["own"]})
+        routes = {
+            "/text": (200, {"Content-Type": "text/html"}, f"{token}\n"),
+            "/string": (200, {}, json.dumps(token)),
+            "/object": (200, {}, json.dumps({"token": token})),
+            "/moved": (307, {"Location": "/text"}, ""),
+            "/out": (401, {}, "Log in"),
+            "/login": (302, {"Location": "/page"}, ""),
+            "/page": (200, {}, "<!doctype html>"),
+            "/down": (500, {}, token),
+            '/grants["room"]': (200, {}, json.dumps({"room": create_grant(secret.encode(), "ann", "room", 600)})),
+        }
+        site = self.enterContext(website(routes.get)).url
+
+        def read(route, topic="own"):
+            options = {"token": {"url": site + route}, "grants": {"url": f"{site}/grants"} if topic == "room" else None}
+            return self.js.run(f"""
+              const client = connect("{node.url}", {{ ...{json.dumps(options)}, retryFor: 0, onError() {{}} }});
+              return client.get("{topic}").then(() => "allowed", (error) => `${{error.name}}: ${{error.message}}`);
+            """)
+
+        assert [read(route) for route in ("/text", "/string", "/object", "/moved")] == ["allowed"] * 4
+        assert read("/text", "room") == "allowed"
+        assert [read(route).split(":")[0] for route in ("/out", "/login")] == ["AuthenticationError"] * 2
+        assert re.match("UnavailableError.*HTML page", read("/page"))
+        assert re.match("UnavailableError.*status 500$", read("/down"))
+        for mistake in ("grants: '/grants'", "token: { uri: '/token' }", f"token: new URL('{site}')"):
+            script = f"try {{ connect('{node.url}', {{ {mistake} }}) }} catch ({{ message }}) {{ return message }}"
+            assert "{ url: " in self.js.run(script)
+
+    def test_retries_are_logged(self):
+        """JavaScript: without `onStatus`, a state that waits for its node says so"""
+        warning = self.js.run(f"""
+          const state = connect("http://127.0.0.1:{free_port()}").state("lots/+");
+          const warning = await new Promise((resolve) => (console.warn = resolve));
+          state.close();
+          return warning;
+        """)
+        assert re.match(r"tidings: Cannot reach a node .* Retrying in \d+ ms", warning)
 
     def test_time_to_live_after_sleep(self):
         """JavaScript: a state asks the node again after the device has slept, because its timers have stood still"""

@@ -15,6 +15,7 @@ import ssl
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import unittest
 import unittest.mock
@@ -215,6 +216,27 @@ class SubscribingTests(ClientTest):
             self.assertRaises(KeyError, lambda: state["listed/gone"])
             self.assertRaises(KeyError, lambda: other[gone])
             self.assertIs(type(copy.deepcopy(gone)), str)
+
+    def test_update(self):
+        """Python: the plain client calls the function on the caller's thread, and again after a conflict"""
+
+        def add(count):
+            threads.append(threading.current_thread())
+            if count is None:
+                self.client.set("updated/count", 10)
+            return (count or 0) + 1
+
+        threads = []
+        assert self.client.update("updated/count", add).data == 11
+        assert threads == [threading.current_thread()] * 2
+        assert self.client.values("updated/+", decode=str) == {"updated/count": "11"}
+        self.assertRaises(tidings.InvalidValueError, self.client.values, "updated/+", decode=dict)
+        with self.client.state("updated/+", decode=int) as state:
+            self.client.set("updated/bad", "no number")
+            until(lambda: state.errors, PATIENCE, "the bad value")
+            assert len(state) == 1
+            assert self.client.update("updated/count", lambda _: tidings.CLEAR).changed
+            until(lambda: len(state) == 0, PATIENCE, "the cleared value")
 
     def test_slow_reader_of_changes(self):
         """Python: a reader of a state gets only the newest change of a topic, and none of a value that has come and gone"""

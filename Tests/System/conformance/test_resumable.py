@@ -32,7 +32,8 @@ PRELUDE = """
     server.resumable(topic, (signal) => (signals.push(signal), respond(signal)), { waitUntil: (done) => ends.push(done), ...options });
   globalThis.ask = (respond, { signal, ...options } = {}) =>
     fetchResumable(page, "/", { signal, fetch: async () => Response.json(await start(respond, options)) });
-  globalThis.replay = () => resume(page, topic, { replayFinished: true });
+  globalThis.replay = () => resume(page, topic, { messages: [{ id: "1", role: "user" }] });
+  globalThis.answered = { messages: [{ id: "1", role: "user" }, { id: "2", role: "assistant" }] };
   globalThis.hanging = async function* () { yield "data: 1\\n\\n"; await gate(); };
   globalThis.all = async (stream) => {
     const items = [];
@@ -64,20 +65,41 @@ class ResumableTestCase(unittest.TestCase):
 
 class JavaScriptTests(ResumableTestCase):
     def test_same_bytes(self):
-        """JavaScript: the page that asks and one that resumes get the same bytes, and a finished response is replayed only on request"""
+        """JavaScript: the page that asks and one that resumes get the same bytes, and a finished response is replayed only if the page lacks it"""
         self.assertEqual(
             self.js.run(f"""
           const chunks = {[chunk.hex() for chunk in ODD_CHUNKS]}.map((hex) => Buffer.from(hex, "hex"));
           const before = await resume(page, topic);
           let model;
-          const first = await ask(() => new Response(new ReadableStream({{ start: (controller) => (model = controller) }})));
-          const second = await resume(pageOf("ann"), topic);
+          const first = await ask(() => new Response(new ReadableStream({{ start: (controller) => (model = controller) }})), {{ question: "1" }});
+          const second = await resume(pageOf("ann"), topic, answered);
           for (const chunk of chunks) model.enqueue(chunk);
           model.close();
-          return [before, await digest(first), await digest(second), await resume(page, topic), await digest(await replay())];
+          return [before, await digest(first), await digest(second), await resume(page, topic, answered), await digest(await replay())];
         """),
             [None, digest(ODD_CHUNKS), digest(ODD_CHUNKS), None, digest(ODD_CHUNKS)],
         )
+
+    def test_other_question(self):
+        """JavaScript: a page never resumes the answer to another question, whether that is running, has failed or is complete"""
+        results = self.js.run("""
+          const withNewQuestion = [...answered.messages, { id: "3", role: "user" }];
+          const transport = (messages) => new ChatTransport(page, { topic: () => topic, messages: () => messages });
+          const resumed = async (messages) => Boolean(await transport(messages).reconnectToStream({ chatId: "7" }));
+          const results = [];
+          const end = gate();
+          for (const respond of [() => ["data: 1\\n\\n"], () => Promise.reject(new RunError("no")), () => end]) {
+            await start(respond, { question: "1" });
+            if (results.length < 2) await ends.at(-1);
+            results.push([await resumed(withNewQuestion), await resumed([]), await resumed(withNewQuestion.slice(0, 1))]);
+          }
+          end.open([]);
+          await ends.at(-1);
+          warnings.length = 0;
+          return [results, await resume(page, topic), warnings.splice(0)];
+        """)
+        assert results[:2] == [[[False, False, True]] * 3, None]
+        assert "Pass 'question' to 'resumable', and 'messages' in the page" in results[2][0]
 
     def test_stop(self):
         """JavaScript: an abort cancels the model and is an error on other pages, but a page that only goes away stops nothing"""
@@ -324,7 +346,7 @@ class PythonTests(ResumableTestCase):
                 yield await asyncio.sleep(0.05, word)
 
         async def cancel(client):
-            request = asyncio.create_task(client.resumable(self.topic, body()))
+            request = asyncio.create_task(client.resumable(self.topic, body(), question="1"))
             await asyncio.sleep(0)
             request.cancel()
 
@@ -334,7 +356,7 @@ class PythonTests(ResumableTestCase):
     @pytest.mark.slow
     def test_large(self):
         """Python: a response of 50 MB arrives whole, also as one chunk"""
-        self.client.resumable(self.topic, ["é" * 25_000_000])
+        self.client.resumable(self.topic, ["é" * 25_000_000], question="1")
         self.js.run("replay().then(digest).catch(String).then((result) => (globalThis.end = result))")
         until(lambda: self.js.evaluate("Boolean(globalThis.end)"), 300, "the end of the response")
         self.assertEqual(self.js.evaluate("end"), digest(["é".encode() * 25_000_000]))

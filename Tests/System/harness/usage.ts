@@ -10,6 +10,7 @@ import {
   type Status,
   type TidingsEvent,
   TopicClosedError,
+  CLEAR,
 } from "tidings";
 import { ChatTransport, resume } from "tidings/ai";
 import { useHistory, useLiveState, usePresence, useRun, useSubscription } from "tidings/react";
@@ -84,6 +85,9 @@ export async function addCup(): Promise<string> {
   const { values } = await client.state<Order>("typed/+", (_, { removed }) => removed[0].length).whenComplete();
   const { value, version } = await client.get<Order>("typed/1");
   await client.set("typed/1", { cups: (value?.data.cups ?? values.size) + 1 }, { ifMatch: version });
+  const { data } = await client.update<Order>("typed/1", (order) => (order ? { cups: order.cups + 1 } : CLEAR));
+  (await client.values<Order>("typed/+")).get(`typed/${data?.cups}`)?.data.cups.toFixed();
+  connect("", { token: { url: "/token" }, grants: { url: "/grants", headers: { "X-CSRF": "1" } } });
   return client.subscribe([], () => {}).add("typed/2", { last: 5 });
 }
 
@@ -112,7 +116,7 @@ export async function chat(): Promise<Response | null> {
     prepareSendMessagesRequest: ({ messages }) => ({ body: { length: messages[0].length } }),
   });
   await transport.sendMessages({ chatId: run, messages: ["Hello"], trigger: "submit-message" });
-  return resume(client, "typed/chat", { signal, replayFinished: true });
+  return resume(client, "typed/chat", { signal, messages: [{ id: "1", role: "user" }] });
 }
 
 export function useWrongly() {

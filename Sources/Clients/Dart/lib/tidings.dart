@@ -15,4 +15,5 @@ export 'src/publisher.dart' show PublishReceipt;
 export 'src/reader.dart' show TidingsConnectionState;
 export 'src/state.dart' show StateUpdate, TidingsState;
 export 'src/subscription.dart' show StartAt, TidingsSubscription;
+export 'src/update.dart' show Edit;
 export 'src/value.dart' show CurrentValue;

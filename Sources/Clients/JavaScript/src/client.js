@@ -10,9 +10,11 @@ import { Publisher } from "./publishing/publisher.js";
 import { iterateEvents, readHistory } from "./reading.js";
 import { Registry } from "./registry.js";
 import { Room } from "./room.js";
+import { tokenSource } from "./routes.js";
 import { iterateRun } from "./runs.js";
 import { State } from "./state.js";
 import { Subscription } from "./subscription.js";
+import { readValues, updateValue } from "./values.js";
 
 /** @type {typeof Public.connect} */
 export function connect(url, options) {
@@ -79,7 +81,6 @@ export class Client {
   }
 
   state(filter, handler, options = {}) {
-    if (typeof filter !== "string") throw new TypeError("A state has one filter, such as 'lots/+'.");
     return new State(this, filter, handler, options);
   }
 
@@ -118,6 +119,14 @@ export class Client {
     return this.publish(topic, undefined, { type: clearedType, ifMatch, key, signal });
   }
 
+  update(topic, change, options = {}) {
+    return updateValue(this, this.#registry.retryFor, topic, change, options);
+  }
+
+  values(filter, options = {}) {
+    return readValues(this, this.#registry.retryFor, filter, options);
+  }
+
   /** @param {Public.Abortable} options */
   stop(topic, options = {}) {
     return this.publish(`${topic}/stop`, "", { signal: options.signal });
@@ -154,6 +163,8 @@ export class Client {
 
   // -- For the other files of this package, and for its tests. These are not public.
 
+  static tokenSource = tokenSource;
+
   /** The address that it uses now. */
   get base() {
     return this.#context.http.origin;
@@ -179,6 +190,13 @@ export class Client {
   call(method, path, parameters, field, signal) {
     const { http } = this.#context;
     return http.retry((attempt) => http.call(method, path, parameters, field, attempt), signal);
+  }
+
+  /** Like `call`, for a request that starts a subscription: it is repeated until `signal` is aborted. */
+  callToStart(method, path, parameters, field, signal) {
+    const { http } = this.#context;
+    const request = (attempt) => http.call(method, path, parameters, field, attempt);
+    return http.retry(request, signal, Infinity, (error) => this.warn(error));
   }
 
   /** Reports a failure that ends nothing. */

@@ -3,9 +3,9 @@
 import { hasWildcard, matches } from "./core/filters.js";
 import { claimsOf } from "./encoding.js";
 import { copyOf } from "./errors.js";
+import { credentialsTimeout, grantsSource, tokenSource } from "./routes.js";
 import { backoff, callApplication, onAbort, Scope } from "./time.js";
 
-const credentialsTimeout = 10_000; // for a call of `token` or `grants`
 export const tokenRenewalMargin = 30_000; // before its expiry
 const maximumTopicsPerCall = 500; // web frameworks accept bodies of about 100 kB
 const callsAfterFailure = 8; // over which the topics of failed calls are spread
@@ -21,9 +21,9 @@ export class Token {
   #pending = null;
   #allowed = {}; // its claim `tidings`
 
-  /** `source` is a token or a function. `listener` has `onChange()` and `onFailure(error)`. */
+  /** `source` is a token, a function or a route. `listener` has `onChange()` and `onFailure(error)`. */
   constructor(source, listener) {
-    this.#source = source;
+    this.#source = tokenSource(source);
     this.#listener = listener;
   }
 
@@ -104,7 +104,7 @@ export class Grants {
 
   /** `listener` has `topicsInUse()`, `onFailure(error)` for each call, and `onWait(error)` for those that it delays. */
   constructor(source, token, listener) {
-    this.#source = source;
+    this.#source = grantsSource(source);
     this.#token = token;
     this.#listener = listener;
   }

@@ -1,6 +1,7 @@
 // Messages as the application has them, and as they travel in JSON.
 
 import { Cursor, parsePosition } from "./core/cursor.js";
+import { InvalidValueError } from "./errors.js";
 
 /** The type of the message that clears a current value. */
 export const clearedType = "tidings.cleared";
@@ -96,6 +97,16 @@ export function decodeValue(topic, headers, bytes) {
   };
   const given = Object.entries(fields).filter(([, value]) => value !== undefined && value !== null);
   return { ...Object.fromEntries(given), data: decodePayload(bytes, contentType) };
+}
+
+/** Returns a current value with the data that the application's optional `decode` makes of it. */
+export function decodedValue(event, decode) {
+  try {
+    return decode ? { ...event, data: decode(event.data, event) } : event;
+  } catch (cause) {
+    const detail = `The value of '${event.topic}' is not valid: ${cause?.message ?? cause}`;
+    throw Object.assign(new InvalidValueError(detail, { cause }), { topics: [event.topic] });
+  }
 }
 
 function decodeProperties(header) {

@@ -125,7 +125,7 @@ export class HTTP {
   }
 
   /** Repeats `request(signal)` while it can succeed later, for `retryFor`. */
-  async retry(request, signal, retryFor = this.#options.retryFor ?? defaultRetryFor) {
+  async retry(request, signal, retryFor = this.#options.retryFor ?? defaultRetryFor, onRetry = undefined) {
     const deadline = Date.now() + retryFor;
     const late = () => new Error("no response in time");
     for (let attempt = 0; ; attempt += 1) {
@@ -140,6 +140,7 @@ export class HTTP {
         if (error instanceof UnavailableError) this.failOver(origin);
         const limit = limitBeyond(deadline - Date.now(), error);
         if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
+        onRetry?.(error);
         await pause(error.delay ?? backoff(attempt), signal);
       }
     }

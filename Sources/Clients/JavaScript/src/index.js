@@ -21,3 +21,4 @@ export {
   TopicClosedError,
   UnavailableError,
 } from "./errors.js";
+export { CLEAR } from "./values.js";

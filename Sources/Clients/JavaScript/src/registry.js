@@ -305,6 +305,15 @@ export class Registry {
     callHandler(own ?? this.#options.onError ?? logError, error, owner);
   }
 
+  /** The connection has failed, and will be tried again. Without `onStatus`, a program would wait for its start in silence. */
+  reportRetry(error, delay) {
+    const isUnheard = ({ hasStarted, options }) => !hasStarted && !options.onRetry;
+    if (!this.#options.onStatus && [...this.subscriptions].some(isUnheard)) {
+      console.warn(`tidings: ${error.message} Retrying in ${Math.round(delay)} ms.`);
+    }
+    for (const { options } of this.subscriptions) options.onRetry?.(error);
+  }
+
   /** The function `token` or `grants` has failed. The client's handler is told once, however many need the answer. */
   reportCredentialsFailure(error) {
     const needsAnswer = (owner) => error.topics?.some((topic) => owner.stays?.has(topic) ?? owner.topic === topic);

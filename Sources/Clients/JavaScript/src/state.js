@@ -1,10 +1,11 @@
 // The current values of a filter, kept equal to those of the node.
 
-import { clearedType, defaultMaxBytes, sizeOf } from "./encoding.js";
-import { callHandler, InvalidValueError, RefusedError, tooLargeError } from "./errors.js";
+import { clearedType, decodedValue, defaultMaxBytes, sizeOf } from "./encoding.js";
+import { callHandler, RefusedError, tooLargeError } from "./errors.js";
 import { abortError, backgroundTimer, backoff, clocks, onAbort, reasonOf, Scope } from "./time.js";
 
 const shortestReloadPause = 250; // Deleting 1,000 topics sends many notices.
+const reportInterval = 16; // one frame of a screen
 const sleepCheckInterval = 5_000;
 const shortestNoticedSleep = 2_000;
 
@@ -43,12 +44,14 @@ export class State {
   #isOutdated = false; // Something has happened that no event shows.
   #failedLoads = 0; // in a row
   #unreported = null; // by topic, whether it had an entry at the last report
+  #reportedAt = -Infinity;
   #waiters = [];
   #closingReason;
   #clockOffset = null; // while values with a time to live are watched
 
-  /** @param {Public.StateOptions<any>} options */
+  /** @param {Public.StateOptions<any> & {onRetry?(error: Error): void}} options */
   constructor(client, filter, handler, options) {
+    if (typeof filter !== "string") throw new TypeError("Pass one filter, such as 'lots/+'.");
     this.filter = filter;
     this.#client = client;
     this.#handler = handler;
@@ -83,6 +86,7 @@ export class State {
       onLive: () => this.#catchUp(),
       onGap: () => this.#outdate(),
       onStale: () => this.#outdate(),
+      onRetry: this.#options.onRetry,
       onSetAside: () => this.#setComplete(false),
       onError: (error) => (error instanceof RefusedError ? this.#fail(error) : this.#tell(error, { isFinal: false })),
     });
@@ -151,12 +155,10 @@ export class State {
 
   #entryFor(event, table) {
     const entry = { event, bytes: sizeOf(event) };
-    const { decode } = this.#options;
     try {
-      entry.value = decode ? { ...event, data: decode(event.data, event) } : event;
-    } catch (cause) {
-      const detail = `The value of '${event.topic}' is not valid: ${cause?.message ?? cause}`;
-      entry.error = Object.assign(new InvalidValueError(detail, { cause }), { topics: [event.topic] });
+      entry.value = decodedValue(event, this.#options.decode);
+    } catch (error) {
+      entry.error = error;
     }
     if (event.ttl) this.#expireAt(clocks().awake + Number.parseInt(event.ttl, 10), table, entry);
     return entry;
@@ -199,29 +201,44 @@ export class State {
   #setComplete(isComplete) {
     if (this.isComplete === isComplete || this.#lifetime.hasEnded) return;
     this.isComplete = isComplete;
-    this.#planReport();
+    this.#reportNow();
     if (isComplete) for (const { resolve } of this.#waiters.splice(0)) resolve(this);
   }
 
   // -- Reports
 
-  /** The changes of one frame or page are one report. */
+  /**
+   * A WebSocket hands over each message in a task of its own, so only a timer can collect a burst. The pause after a
+   * report keeps a handler that draws everything from taking all the time while changes keep coming.
+   */
   #planReport() {
     if (this.#unreported) return;
-    this.#unreported = new Map();
-    queueMicrotask(() => {
-      const changes = { changed: [], removed: [], invalid: [] };
-      for (const [topic, hadEntry] of this.#unreported) {
-        const { value, error } = this.#shown.entries.get(topic) ?? {};
-        if (value) changes.changed.push(value);
-        else if (hadEntry) changes.removed.push(topic);
-        if (error) changes.invalid.push(error);
-      }
-      this.#unreported = null;
-      if (this.#lifetime.hasEnded && !this.error) return;
-      callHandler(this.#handler, this, changes);
-      for (const error of changes.invalid) this.#tell(error, { isFinal: true });
-    });
+    const planned = new Map();
+    this.#unreported = planned;
+    this.#lifetime.after(Math.max(0, this.#reportedAt + reportInterval - clocks().awake), () => this.#report(planned));
+  }
+
+  /** The handler runs before the code that awaits `whenComplete`. */
+  #reportNow() {
+    this.#unreported ??= new Map();
+    const planned = this.#unreported;
+    queueMicrotask(() => this.#report(planned));
+  }
+
+  #report(planned) {
+    if (this.#unreported !== planned) return;
+    this.#unreported = null;
+    if (this.#lifetime.hasEnded && !this.error) return;
+    const changes = { changed: [], removed: [], invalid: [] };
+    for (const [topic, hadEntry] of planned) {
+      const { value, error } = this.#shown.entries.get(topic) ?? {};
+      if (value) changes.changed.push(value);
+      else if (hadEntry) changes.removed.push(topic);
+      if (error) changes.invalid.push(error);
+    }
+    callHandler(this.#handler, this, changes);
+    for (const error of changes.invalid) this.#tell(error, { isFinal: true });
+    this.#reportedAt = clocks().awake;
   }
 
   /** The client's own handler already knows of a failure that is retried. */
@@ -235,7 +252,7 @@ export class State {
     const isAwaited = this.#waiters.length > 0;
     this.error = error;
     this.#end(error);
-    this.#planReport();
+    this.#reportNow();
     this.#tell(error, { isFinal: !isAwaited });
   }
 

@@ -43,7 +43,7 @@ export class Subscription {
   #isSavePlanned = false;
   #hasStorageFailed = false;
 
-  /** @param {Public.SubscribeOptions & {onLive?(): void, onStale?(): void, onSetAside?(): void}} options */
+  /** @param {Public.SubscribeOptions & {onLive?(): void, onStale?(): void, onSetAside?(): void, onRetry?(error: Error): void}} options */
   constructor(registry, filters, handler, options) {
     this.#registry = registry;
     this.#handler = handler;
@@ -110,6 +110,10 @@ export class Subscription {
   /** All but those whose `add` has no result yet. */
   get startedStays() {
     return [...this.stays.values()].filter(({ isPending }) => !isPending);
+  }
+
+  get hasStarted() {
+    return this.#unstarted === null;
   }
 
   /** Whether it is that of a `State`, which must hear of deletions, also in closed topics. */

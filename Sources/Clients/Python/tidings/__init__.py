@@ -27,12 +27,14 @@ from ._runs import Piece, Run, RunError
 from ._state import AsyncState, Change
 from ._subscription import AsyncSubscription
 from ._tokens import create_grant, create_token
+from ._updating import CLEAR, Updated
 from ._users import Disconnected, Member, Presence
 from ._values import Current
 from ._working import DeadLetter, Job
 from ._writing import Relayed, RunWriter
 
 __all__ = [
+    "CLEAR",
     "AddressError",
     "AsyncClient",
     "AsyncState",
@@ -71,6 +73,7 @@ __all__ = [
     "TooLargeError",
     "TopicClosedError",
     "UnavailableError",
+    "Updated",
     "create_grant",
     "create_token",
 ]

@@ -13,7 +13,7 @@ from typing import Any, Unpack
 from ._background import block_on, block_to_the_end, for_threads
 from ._client import AsyncClient
 from ._drafts import Published, PublishOptions
-from ._errors import InvalidValueError
+from ._errors import ConflictError, InvalidValueError
 from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
 from ._rooms import MAX_STATE_BYTES
 from ._messages import Gap, Message
@@ -23,6 +23,7 @@ from ._runs import START_WITHIN, Run
 from ._state import AsyncState, Change
 from ._subscription import AsyncSubscription, OnRefused
 from ._transport import OnRetry
+from ._updating import Conflicts, Updated, UpdateOptions, decoded, needs_write
 from ._users import Disconnected, Presence
 from ._values import Current
 from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job
@@ -237,6 +238,33 @@ class Client:
         """Removes the current value of a topic. See `AsyncClient.clear`."""
         return block_on(self._client.clear(topic, if_match=if_match))
 
+    def update(
+        self,
+        topic: str,
+        change: Callable[[Any], object],
+        *,
+        decode: Callable[[Any], Any] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Updated:
+        """Changes the current value of a topic, and calls `change` on your thread. See `AsyncClient.update`."""
+        conflicts = Conflicts(topic, self._client._transport.retry_for)
+        while True:
+            current = self.get(topic)
+            data = current.message and decoded(current.message, decode)
+            edit = change(data)
+            if not needs_write(edit, current):
+                return Updated(False, data)
+            try:
+                return block_on(self._client._write_edit(topic, edit, current.version, options))
+            except ConflictError as conflict:
+                time.sleep(conflicts.pause_after(conflict))
+
+    def values(
+        self, filter: str, *, decode: Callable[[Any], Any] | None = None, max_bytes: int = MAX_STATE_BYTES
+    ) -> dict[str, Any]:
+        """Reads the current values under a filter once. `decode` runs on the library's thread. See `AsyncClient.values`."""
+        return block_on(self._client.values(filter, decode=decode, max_bytes=max_bytes))
+
     def state(
         self,
         filter: str,
@@ -392,12 +420,15 @@ class Client:
         topic: str,
         body: Iterable[object],
         *,
+        question: str | int | None = None,
         ttl: float | None = None,
         time_limit: float | None = RESPONSE_TIME_LIMIT,
         max_bytes: int = MAX_RESPONSE,
     ) -> dict[str, str]:
         """Stores a framework's streamed response as a run, and reads the body on a thread of its own. See `AsyncClient.resumable`."""
-        return block_on(self._client.resumable(topic, body, ttl=ttl, time_limit=time_limit, max_bytes=max_bytes))
+        return block_on(
+            self._client.resumable(topic, body, question=question, ttl=ttl, time_limit=time_limit, max_bytes=max_bytes)
+        )
 
     @contextlib.contextmanager
     def _writing(self, topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> Iterator[RunWriter]:

@@ -19,6 +19,7 @@ from typing import Any, Unpack
 from ._background import background_loop, bound_to, in_background
 from ._callbacks import OnOwnThread
 from ._drafts import Encoded, Published, PublishOptions, draft_of, new_key
+from ._errors import ConflictError
 from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
 from ._handlers import Handlers
@@ -33,6 +34,7 @@ from ._state import AsyncState
 from ._subscription import AsyncSubscription, OnRefused, subscribe
 from ._tokens import Token, as_list, name_of
 from ._transport import OnRetry, Transport, log
+from ._updating import CLEAR, Conflicts, Updated, UpdateOptions, decoded, needs_write
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
 from ._values import Current, get_value
 from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job, Options, Worker
@@ -128,6 +130,54 @@ class AsyncClient:
         """Removes the current value of a topic. `if_match` works as in `set`."""
         return await self.publish(topic, "", type=CLEARED, if_match=if_match)
 
+    async def update(
+        self,
+        topic: str,
+        change: Callable[[Any], object],
+        *,
+        decode: Callable[[Any], Any] | None = None,
+        **options: Unpack[UpdateOptions],
+    ) -> Updated:
+        """Changes the current value of a topic without overwriting another writer's change.
+
+        `change` gets the data, or `None` if the topic has no value, and can be a coroutine function. It returns the new data, `CLEAR`, or
+        `None` to keep the value. After a conflict it is called again, so it should have no side effects. If the conflicts last for
+        `retry_for`, this raises `ConflictError`. If `decode(data)` raises, this raises `InvalidValueError`.
+        """
+        conflicts = Conflicts(topic, self._transport.retry_for)
+        while True:
+            current = await self.get(topic)
+            data = current.message and decoded(current.message, decode)
+            edit = change(data)
+            edit = await edit if isinstance(edit, Awaitable) else edit
+            if not needs_write(edit, current):
+                return Updated(False, data)
+            try:
+                return await self._write_edit(topic, edit, current.version, options)
+            except ConflictError as conflict:
+                await asyncio.sleep(conflicts.pause_after(conflict))
+
+    async def _write_edit(self, topic: str, edit: object, version: str, options: UpdateOptions) -> Updated:
+        """The queue resends the write with its key. So a lost response is no conflict, and causes no second change."""
+        if edit is CLEAR:
+            return Updated(True, None, (await self.clear(topic, if_match=version)).position)
+        return Updated(True, edit, (await self.set(topic, edit, if_match=version, key=None, **options)).position)
+
+    async def values(
+        self, filter: str, *, decode: Callable[[Any], Any] | None = None, max_bytes: int = MAX_STATE_BYTES
+    ) -> dict[str, Any]:
+        """Reads the current values under a filter once. Like `get`, it gives up after `retry_for`.
+
+        If `decode(data)` raises for a value, this raises `InvalidValueError`.
+        """
+        self._transport.check_open()
+        connection = Connection(self._transport, None)
+        async with AsyncState(self._transport, filter, decode, max_bytes, None, connection, gives_up=True) as state:
+            await state._wait_until_loaded()
+        for error in state.errors.values():
+            raise error
+        return state.snapshot()
+
     async def state(
         self,
         filter: str,
@@ -139,6 +189,7 @@ class AsyncClient:
     ) -> AsyncState:
         """Returns a dictionary of the current values under a filter, once it is complete. It keeps itself current until you close it.
 
+        During an outage it waits until it is cancelled, and tells `on_retry` each retry.
         `decode(data)` converts each value. If it raises, only that topic is missing, and is listed in `errors`. With more than
         `max_bytes` of values, the state ends with `TooLargeError`. The two listeners are told each change of `is_complete` and of
         `connection_state`; they must not block.
@@ -167,6 +218,7 @@ class AsyncClient:
         on_connection_state: OnConnectionState | None = None,
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
+        During an outage it waits until it is cancelled, and tells `on_retry` each retry.
 
         Each subscription has a connection of its own, so put many filters into one subscription.
 
@@ -320,6 +372,7 @@ class AsyncClient:
         topic: str,
         body: AsyncIterable[object] | Iterable[object],
         *,
+        question: str | int | None = None,
         ttl: float | None = None,
         time_limit: float | None = RESPONSE_TIME_LIMIT,
         max_bytes: int = MAX_RESPONSE,
@@ -329,6 +382,8 @@ class AsyncClient:
         It returns as soon as pages can read the run: send the result as JSON, for `tidings/ai`. The body is then relayed in the background.
         A page's Stop button cancels the body, and so do `time_limit` seconds and more than `max_bytes`. Failures from then on go to the
         pages and to the log. It needs `manage` and `subscribe` for `TOPIC/#`.
+
+        `question` is the ID of the user's last message. A page resumes the response only if that is its own last question.
         """
         run = f"{topic}/runs/{new_key()}"
         writer = self._create_writer(run, ttl, LEASE, WAIT, is_relay=True)
@@ -339,7 +394,9 @@ class AsyncClient:
             try:
                 async with _writing(writer):
                     # The run exists by now, so a page never finds an announcement without its run.
-                    await self.publish(topic, {"run": run}, ttl=ttl)
+                    await self.publish(
+                        topic, {"run": run} | ({} if question is None else {"question": question}), ttl=ttl
+                    )
                     announced.set_result(None)
                     async with failing_after(time_limit), contextlib.aclosing(pieces_of(source, max_bytes)) as pieces:
                         await _read(pieces, writer)

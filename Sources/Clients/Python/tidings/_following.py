@@ -74,10 +74,6 @@ async def subscribe_after_load(
         except Exception as error:
             if not (isinstance(error, UnavailableError) or is_network_error(error)):
                 raise
-            failure = failure_of("load", error)
+            await transport.back_off(failure_of("load", error), next(failures))
         else:
-            try:
-                return await subscribe(checked_cursor(cursor))
-            except UnavailableError as error:
-                failure = error
-        await transport.back_off(failure, next(failures))
+            return await subscribe(checked_cursor(cursor))

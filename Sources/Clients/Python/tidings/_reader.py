@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import itertools
-import math
 import time
 from collections.abc import Awaitable, Coroutine, Mapping
 from typing import Any
@@ -20,11 +19,10 @@ RETRIES_AT_LIMIT = 3  # of a request that adds rooms and gets 429. The kept room
 class Reader:
     """It does not know the application's subscription, so that dropping that object can close it."""
 
-    def __init__(self, transport: Transport, rooms: Rooms, connection: Connection, is_patient: bool) -> None:
+    def __init__(self, transport: Transport, rooms: Rooms, connection: Connection) -> None:
         self.rooms = rooms
         self.connection = connection
         self._transport = transport
-        self._deadline = math.inf if is_patient else time.monotonic() + transport.retry_for  # for the start
         self._has_changed = asyncio.Event()  # wakes the task that reads
         self._has_news = asyncio.Event()  # wakes the application's iteration
         self._waiting = 0  # iterations
@@ -38,7 +36,7 @@ class Reader:
 
     async def wait_for_start(self) -> None:
         for room in list(self.rooms.rooms.values()):
-            await self._result_of(room, gives_up=not room.is_kept)
+            await self._result_of(room, gives_up=False)
 
     async def add(self, filter: str, start: Mapping[str, object]) -> str:
         room = self.rooms.add(filter, start)
@@ -184,8 +182,6 @@ class Reader:
                 failure = rooms.handle_refused_request(plan, opened)
         finally:
             self.connection.close()
-        if failure and not rooms.has_started and time.monotonic() > self._deadline:
-            rooms.finish(self._transport.given_up(failure))
         self._act()
         if opened is True:
             await self.connection.recover(failure, has_progressed=rooms.cursor != cursor)
@@ -217,7 +213,7 @@ class Reader:
             return await transport.retry(
                 attempt,
                 () if is_prompt else plan.filters,
-                forever=self.rooms.has_started or self._deadline == math.inf,
+                forever=True,
                 on_failure=self.connection.fail,
             )
         except TidingsError as error:

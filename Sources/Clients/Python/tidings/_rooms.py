@@ -216,10 +216,6 @@ class Rooms:
     def joined_filters(self) -> list[str]:
         return [room.filter for room in list(self.rooms.values()) if room.joined_at]
 
-    @property
-    def has_started(self) -> bool:
-        return all(room.result is not None for room in self._kept())
-
     # The grants
 
     def receive_grants(self, rooms: list[Room], error: Exception | None) -> None:

@@ -1,6 +1,7 @@
 """Keeps a map equal to the current values under a filter."""
 
 import asyncio
+import collections
 import dataclasses
 import random
 import weakref
@@ -13,6 +14,7 @@ from ._rooms import too_large
 from ._messages import CLEARED, Message
 from ._connection import Connection, ConnectionState, Event, ReconnectError
 from ._transport import Credentials, Transport, closed_error, log
+from ._updating import decoded
 
 RELOAD_PAUSE = 0.25  # seconds before a reload, and up to as much again at random. Deleting many topics asks for many
 
@@ -60,7 +62,8 @@ class _Reader:
     """The topics whose changes an iteration has not yielded yet, each with whether the iteration knows a value of it."""
 
     def __init__(self, topics: Mapping[str, object]) -> None:
-        self.unread = dict.fromkeys(topics, False)
+        # A plain dictionary finds its first key by skipping all that were deleted, which is quadratic for a queue.
+        self.unread = collections.OrderedDict.fromkeys(topics, False)
         self.has_news = asyncio.Event()
 
 
@@ -90,7 +93,9 @@ class AsyncState(Mapping[str, Any]):
         max_bytes: int,
         on_complete: Callable[[bool], object] | None,
         connection: Connection,
+        gives_up: bool = False,
     ) -> None:
+        self._gives_up = gives_up
         self._transport = transport
         self._filter = filter
         self._decode = decode
@@ -102,6 +107,7 @@ class AsyncState(Mapping[str, Any]):
         self._cursor = ""  # empty if the values must be loaded
         self._wakes = 0  # of the machine, when the last load began
         self._shown: dict[str, Change] = {}
+        self._count = 0  # of the shown values without an error
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._readers: weakref.WeakSet[_Reader] = weakref.WeakSet()
         self._is_complete = False
@@ -133,7 +139,7 @@ class AsyncState(Mapping[str, Any]):
             yield listed
 
     def __len__(self) -> int:
-        return len(self.snapshot() if self._decode else self._shown)  # Only `decode` can reject a value.
+        return self._count
 
     def __repr__(self) -> str:
         return repr(self.snapshot())
@@ -176,8 +182,7 @@ class AsyncState(Mapping[str, Any]):
         self._readers.add(reader)
         while reader.unread or not self._task.done():
             while reader.unread:
-                topic = next(iter(reader.unread))
-                del reader.unread[topic]
+                topic, _ = reader.unread.popitem(last=False)
                 yield self._shown.get(topic) or Change(topic, None, None)
             reader.has_news.clear()
             if not self._task.done():
@@ -244,7 +249,7 @@ class AsyncState(Mapping[str, Any]):
         if not self._cursor:
             self._loading, self._wakes = _Values(self._filter, self._max_bytes), self._transport.wakes
         await self._transport.retry(
-            attempt, [self._filter], forever=self._loaded.done(), on_failure=self._connection.fail
+            attempt, [self._filter], forever=not self._gives_up, on_failure=self._connection.fail
         )
 
     @property
@@ -280,6 +285,7 @@ class AsyncState(Mapping[str, Any]):
         loop = asyncio.get_running_loop()
         # Another thread that reads the dictionary must not see half of a reload.
         shown = self._shown.copy() if len(topics) >= len(self._shown) else self._shown
+        count = self._count
         for topic in dict.fromkeys(topics):
             if timer := self._timers.pop(topic, None):
                 timer.cancel()
@@ -289,15 +295,17 @@ class AsyncState(Mapping[str, Any]):
             old = shown[topic].message if topic in shown else None
             if _identity(old) == _identity(message):
                 continue
+            count -= old is not None and not shown[topic].error
             if message:
                 shown[topic] = self._decoded(message)
+                count += not shown[topic].error
             else:
                 del shown[topic]
             for reader in self._readers:
                 if not reader.unread.setdefault(topic, old is not None) and not message:
                     del reader.unread[topic]  # The value has come and gone unseen.
                 reader.has_news.set()
-        self._shown = shown
+        self._shown, self._count = shown, count
 
     def _expire(self, topic: str) -> None:
         self._values.remove(topic)
@@ -305,10 +313,8 @@ class AsyncState(Mapping[str, Any]):
 
     def _decoded(self, message: Message) -> Change:
         try:
-            return Change(message.topic, self._decode(message.data) if self._decode else message.data, message)
-        except Exception as cause:
-            error = InvalidValueError(f"The value of '{message.topic}' cannot be decoded: {cause!r}.")
-            error.__cause__ = cause
+            return Change(message.topic, decoded(message, self._decode), message)
+        except InvalidValueError as error:
             return Change(message.topic, None, message, error)
 
     def _set_complete(self, is_complete: bool) -> None:

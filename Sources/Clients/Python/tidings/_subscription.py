@@ -174,9 +174,7 @@ async def subscribe(
     newest: bool = False,
     on_refused: OnRefused | None = None,
     on_connection_state: OnConnectionState | None = None,
-    is_patient: bool = False,
 ) -> AsyncSubscription:
-    """With `is_patient`, even the start is retried without a limit."""
     transport.check_open()
     if consumer is not None:
         if on_refused:
@@ -189,12 +187,12 @@ async def subscribe(
         named = {"consumer": consumer, "ack": "explicit"}
         query = {"topics": filters, "limit": 1, "newest": newest, **start, **named}
         await transport.request(
-            "POST", "/v1/events", lambda each: str(each.json()["cursor"]), body=query, topics=filters
+            "POST", "/v1/events", lambda each: str(each.json()["cursor"]), body=query, topics=filters, forever=True
         )
         start = named
     options = Options(start, newest, include_closed, consumer is not None, on_refused is not None)
     rooms = Rooms(filters, set(added), str(start.get("cursor") or ""), options)
-    reader = Reader(transport, rooms, Connection(transport, on_connection_state), is_patient)
+    reader = Reader(transport, rooms, Connection(transport, on_connection_state))
     try:
         await reader.wait_for_start()
     except BaseException:

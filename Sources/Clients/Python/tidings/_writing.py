@@ -417,9 +417,7 @@ class RunWriter:
 
     async def _watch(self, topic: str) -> None:
         try:
-            async with await subscribe(
-                self._link.transport, [topic], {"since": "earliest"}, is_patient=True
-            ) as requests:
+            async with await subscribe(self._link.transport, [topic], {"since": "earliest"}) as requests:
                 async for item in requests:
                     if isinstance(item, Message):
                         return self._request_stop()

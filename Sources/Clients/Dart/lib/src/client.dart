@@ -1,3 +1,4 @@
+import 'dart:async';
 import 'dart:convert';
 import 'dart:developer';
 import 'dart:io';
@@ -14,6 +15,7 @@ import 'scope.dart';
 import 'state.dart';
 import 'subscription.dart';
 import 'transport.dart';
+import 'update.dart';
 import 'value.dart';
 
 /// Talks to one cluster, as one user. Create a client when the user signs in,
@@ -98,6 +100,26 @@ interface class TidingsClient {
   /// 512 bytes.
   TidingsState state(String filter, {int maxBytes = maxStateBytes}) =>
       startState(_transport, filter, maxBytes);
+
+  /// Reads the current values of all topics that match [filter] once. Like
+  /// [get], it gives up in an outage.
+  Future<Map<String, TidingsMessage>> values(
+    String filter, {
+    int maxBytes = maxStateBytes,
+  }) => readValues(_transport, filter, maxBytes);
+
+  /// Changes the current value of a topic without overwriting another writer's
+  /// change. It calls [change] with the value, or with null if the topic has
+  /// none, and writes the result only if the topic is still the same. The
+  /// receipt is null if there was nothing to write.
+  ///
+  /// After a conflict, [change] is called again, so it should have no side
+  /// effects. If the conflicts last for the client's `retryFor`, the call fails
+  /// with [TidingsErrorKind.conflict]. It also fails if [change] throws.
+  Future<PublishReceipt?> update(
+    String topic,
+    FutureOr<Edit> Function(TidingsMessage? current) change,
+  ) => updateValue(this, _transport, topic, change);
 
   /// Reads the current value of one topic, and the version that a conditional
   /// write needs. It does not wait for the messages in the publish queue.

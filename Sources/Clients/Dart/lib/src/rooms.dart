@@ -186,6 +186,10 @@ final class Rooms {
   /// because a later cursor would skip that room's messages.
   Place get place => _place;
 
+  /// Why the rooms wait: for a connection, or for a token or a grant.
+  TidingsException? get lastFailure =>
+      _outage ?? all.map((room) => room._failure).nonNulls.firstOrNull;
+
   /// Whether [place] stands still.
   bool get isSettingAside => _isSettingAside;
 

@@ -11,6 +11,8 @@ import 'transport.dart';
 /// Deleting 1,000 topics sends many notices, which should not cause 1,000 loads.
 const _reloadInterval = Duration(milliseconds: 250);
 
+const _outageCheckInterval = Duration(milliseconds: 250);
+
 /// What has changed in a [TidingsState] since the listener's previous update.
 final class StateUpdate {
   /// Creates an update, for example in your tests.
@@ -33,6 +35,30 @@ final class StateUpdate {
 /// Starts a state. Applications call `TidingsClient.state`.
 const startState = TidingsState._;
 
+/// Runs a state until it is complete, or until it has no connection after the
+/// client's `retryFor`. A load that is making progress may take longer.
+Future<Map<String, TidingsMessage>> readValues(
+  Transport transport,
+  String filter,
+  int maxBytes,
+) async {
+  final state = TidingsState._(transport, filter, maxBytes);
+  final (rooms, age) = (state._copy.reader.rooms, Stopwatch()..start());
+  final check = Timer.periodic(_outageCheckInterval, (_) {
+    if (rooms.lastFailure case final failure?
+        when age.elapsed >= transport.retryFor) {
+      rooms.onFailure(transport.gaveUp(failure));
+    }
+  });
+  try {
+    await state.ready;
+    return state.values;
+  } finally {
+    check.cancel();
+    state.close();
+  }
+}
+
 /// The current values (retained messages) of all topics that match a filter,
 /// kept equal to those of the cluster until you call [close].
 ///
@@ -49,7 +75,8 @@ final class TidingsState extends Stream<StateUpdate> {
   /// refused, or the values are too large.
   Future<void> get ready => _copy.ready.future;
 
-  /// A snapshot of the values, by topic. It is empty until [ready].
+  /// A snapshot of the values, by topic. It is empty until [ready]. The first
+  /// use after a change copies all values, so use `state[topic]` to read one.
   Map<String, TidingsMessage> get values =>
       _copy.snapshot ??= Map.unmodifiable(_copy.shown.values);
 

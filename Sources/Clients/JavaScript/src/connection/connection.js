@@ -35,6 +35,7 @@ export class Connection {
   #isUpdatePlanned = false;
   #isAway = false; // The page is in the back/forward cache.
   #failures = 0; // in a row
+  #tokenFailure = null; // which the application already knows from `onError`
   #hasNewToken = false; // since a WebSocket was refused
   #fallback = { index: 0, until: 0, duration: firstFallbackTime };
   #session = null;
@@ -192,7 +193,11 @@ export class Connection {
       try {
         const lack = transport.lack(options);
         if (lack) throw new UnavailableError(`This platform has no ${lack}.`);
-        const currentToken = await abortable(token.get(), scope.signal);
+        const noteFailure = (failure) => {
+          this.#tokenFailure = failure;
+          throw failure;
+        };
+        const currentToken = await abortable(token.get().catch(noteFailure), scope.signal);
         isTransportToBlame = true;
         error = undefined;
         await session.run(currentToken);
@@ -224,6 +229,7 @@ export class Connection {
     const scope = this.#beginStep();
     if (!this.#isAway) scope.after(delay, () => scope.end());
     this.setStatus({ state: "connecting", transport: undefined, retryIn: Math.round(delay), error });
+    if (error && error !== this.#tokenFailure) this.#context.registry.reportRetry(error, delay);
     return new Promise((resolve) => onAbort(scope.signal, resolve));
   }
 

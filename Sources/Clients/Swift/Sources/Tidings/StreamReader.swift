@@ -62,8 +62,8 @@ actor StreamReader {
 
   // MARK: The owner's calls
 
-  /// Starts reading, and returns when each filter has started or is lost.
-  func begin(_ filters: [String], from start: Start, added: [String] = []) async throws {
+  /// Starts reading, and returns when each filter has started or is lost. With `givesUp`, an outage ends the wait.
+  func begin(_ filters: [String], from start: Start, added: [String] = [], givesUp: Bool = false) async throws {
     if case .cursor(let cursor) = start, !cursor.isEmpty, consumer == nil { rooms = Rooms(cursor: cursor) }
     if start.ofRoom == nil, consumer == nil { since = start.since }
     let hasPlace = rooms.cursor != nil || since != nil || consumer != nil
@@ -73,7 +73,7 @@ actor StreamReader {
       return Room(filter, isKept ? .kept : .joining(start.ofRoom ?? .latest), isInitial: true)
     }
     isOpenEnded = filters.isEmpty
-    insert(initial)
+    insert(initial, givesUp: givesUp)
     startReading()
     do {
       for room in rooms.all { _ = try await room.started.value }
@@ -244,12 +244,12 @@ actor StreamReader {
     }
   }
 
-  private func insert(_ new: [Room]) {
+  private func insert(_ new: [Room], givesUp: Bool = true) {
     let deadline = ContinuousClock.now + transport.retryFor
-    for room in new { room.deadline = deadline }
+    for room in new where givesUp { room.deadline = deadline }
     rooms.insert(new)
     roomsChanged()
-    guard !new.isEmpty else { return }
+    guard givesUp, !new.isEmpty else { return }
     spawn {
       try await Task.sleep(until: deadline)
       $0.failOverdue()

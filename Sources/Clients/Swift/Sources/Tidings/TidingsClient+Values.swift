@@ -14,13 +14,21 @@ public struct CurrentValue: Sendable {
 
 extension TidingsClient {
   /// Returns the current values (retained messages) of all topics that match a filter, and keeps them up to date.
+  /// During an outage, it waits until the task is cancelled.
   ///
   /// - Parameters:
   ///   - filter: A topic, or a filter with wildcards, such as `lots/+`.
   ///   - maxBytes: Beyond this size, the state ends with ``TidingsError/Kind/tooLarge``. A value counts as its payload,
   ///     its topic and 512 bytes.
   public func state(_ filter: String, maxBytes: Int = TidingsState.defaultMaxBytes) async throws -> TidingsState {
-    try await TidingsState(filter, maxBytes: maxBytes, transport: transport)
+    try await TidingsState(filter, maxBytes: maxBytes, transport: transport, givesUp: false)
+  }
+
+  /// Reads the current values of all topics that match a filter once. Like ``get(_:)``, it gives up after `retryFor`.
+  public func values(_ filter: String, maxBytes: Int = TidingsState.defaultMaxBytes) async throws -> [String: Message] {
+    let state = try await TidingsState(filter, maxBytes: maxBytes, transport: transport, givesUp: true)
+    state.close()
+    return state.values
   }
 
   /// Reads the current value of one topic, and the version that a conditional write needs. It does not wait for the

@@ -14,7 +14,7 @@ public struct TidingsClient: Sendable {
   /// The other parameters are those of ``init(_:retryFor:token:grants:onRetry:)-([String],_,_,_,_)``.
   public init(
     _ address: String, retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    grants: Grants? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grants: Grants? = nil, onRetry: (@Sendable (TidingsError, Duration) -> Void)? = nil
   ) throws {
     try self.init([address], retryFor: retryFor, token: token, grants: grants, onRetry: onRetry)
   }
@@ -23,16 +23,17 @@ public struct TidingsClient: Sendable {
   ///
   /// - Parameters:
   ///   - addresses: The addresses of nodes of one cluster, such as `http://127.0.0.1:8080`.
-  ///   - retryFor: How long a request is retried. A subscription that has started is retried without a limit.
+  ///   - retryFor: How long a request is retried. Subscriptions and states are retried without a limit.
   ///   - token: Returns the token to sign in with. It is called again before the token expires, and once after a
   ///     refusal. If it throws or takes more than 10 s, it is retried like a request. If the user is signed out, throw a
   ///     ``TidingsError`` of the kind ``TidingsError/Kind/authentication``, which ends the request.
   ///   - grants: Is called when the client first uses topics that the token does not allow, and again like `token`.
   ///     Topics that are used together share one call.
-  ///   - onRetry: Is told each failure that will be retried, also of these two functions, and the delay.
+  ///   - onRetry: Is told each failure that will be retried, also of these two functions, and the delay. By default,
+  ///     retries are written to standard error.
   public init(
     _ addresses: [String], retryFor: Duration = .seconds(60), token: (@Sendable () async throws -> String?)? = nil,
-    grants: Grants? = nil, onRetry: @escaping @Sendable (TidingsError, Duration) -> Void = { _, _ in }
+    grants: Grants? = nil, onRetry: (@Sendable (TidingsError, Duration) -> Void)? = nil
   ) throws {
     let nodes = addresses.compactMap { URL(string: $0) }.filter {
       ["http", "https"].contains($0.scheme) && $0.host?.isEmpty == false && $0.user == nil && $0.query == nil
@@ -50,12 +51,17 @@ public struct TidingsClient: Sendable {
         "retryFor must be at most \(Transport.longestRetry). A later retry could store a message twice.")
     }
     transport = Transport(
-      nodes: nodes, credentials: Credentials(token: token, grants: grants), retryFor: retryFor, onRetry: onRetry)
+      nodes: nodes, credentials: Credentials(token: token, grants: grants), retryFor: retryFor,
+      onRetry: onRetry ?? Self.logRetry)
     publisher = Publisher(transport: transport)
     presenceHub = PresenceHub(transport: transport)
   }
 
-  /// Starts a subscription, and returns when it has started.
+  private static let logRetry: @Sendable (TidingsError, Duration) -> Void = { error, delay in
+    Tidings.log("\(error) Retrying in \(Int(delay / .milliseconds(1))) ms.")
+  }
+
+  /// Starts a subscription, and returns when it has started. During an outage, it waits until the task is cancelled.
   ///
   /// - Parameter filter: A topic, or a filter in which `+` matches one level and `#` all remaining ones.
   /// - Parameter start: Where the subscription starts.

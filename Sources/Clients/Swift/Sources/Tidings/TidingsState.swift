@@ -38,16 +38,16 @@ public final class TidingsState: AsyncSequence, Sendable {
   fileprivate let copy: StateCopy
 
   /// Returns when the state is complete.
-  init(_ filter: String, maxBytes: Int, transport: Transport) async throws {
+  init(_ filter: String, maxBytes: Int, transport: Transport, givesUp: Bool) async throws {
     copy = StateCopy(reader: StreamReader(.state(maxBytes: maxBytes), transport: transport), maxBytes: maxBytes)
-    try await copy.reader.begin([filter], from: .retained)
+    try await copy.reader.begin([filter], from: .retained, givesUp: givesUp)
     Task { [copy] in await copy.follow() }
     try await copy.firstLoad.value
   }
 
   deinit { close() }
 
-  /// A snapshot of the values, by topic.
+  /// A snapshot of the values, by topic. The first use after a change copies them all, so use the subscript to read one.
   public var values: [String: Message] { copy.change { $0.snapshot() } }
 
   /// The value of one topic, or nil if the topic has none.

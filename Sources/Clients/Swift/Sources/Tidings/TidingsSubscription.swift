@@ -144,7 +144,8 @@ public final class TidingsSubscription: AsyncSequence, Sendable {
     case .retained: query.retained = true
     case .cursor(let cursor): query.cursor = cursor.isEmpty ? nil : cursor
     }
-    let request = Transport.Request(path: "v1/events", body: try JSONEncoder().encode(query), topics: filters)
+    let request = Transport.Request(
+      path: "v1/events", body: try JSONEncoder().encode(query), topics: filters, retriesForever: true)
     try await transport.send(request) { reply in
       guard case .response(let response, _) = reply.first, response.mimeType == "application/json" else {
         throw TidingsError.notANode(reply.node)

@@ -130,6 +130,19 @@ Future<Object?> run(Command command) async {
       return describeReceipt(
         await client.clear(command['topic'], ifMatch: command['ifMatch']),
       );
+    case 'update':
+      var calls = 0;
+      final receipt = await client.update(command['topic'], (current) {
+        calls++;
+        return edit(command, current);
+      });
+      return {'changed': receipt != null, 'calls': calls};
+    case 'readValues':
+      final values = await client.values(
+        command['filter'],
+        maxBytes: command['maxBytes'] ?? 64 << 20,
+      );
+      return describeValues(values, false);
     case 'state':
       final state = command['maxBytes'] == null
           ? client.state(command['filter'])
@@ -210,6 +223,25 @@ Future<Object?> run(Command command) async {
   }
   return null;
 }
+
+Edit edit(Command command, TidingsMessage? current) =>
+    switch (command['edit']) {
+      'keep' => const Edit.keep(),
+      'clear' => const Edit.clear(),
+      'throw' => throw const TidingsException(
+        TidingsErrorKind.conflict,
+        'from the function',
+      ),
+      _ => Edit.set({
+        'n': [
+          (current?.decode(
+                    (json) => (json['n'] as List<Object?>).first! as int,
+                  ) ??
+                  0) +
+              1,
+        ],
+      }, timeToLive: command['ttl'] == null ? null : seconds(command['ttl'])),
+    };
 
 TidingsClient connect(Command command, List<String> retries) {
   final [address, ...fallbacks] = strings(command['urls']);

@@ -28,7 +28,7 @@ type command struct {
 	Op, Name, Client, TokenURL, CAFile, Topic, Type, Key, Hex       string
 	ResponseTopic, Correlation, Since, Cursor, Consumer             string
 	Before, UpTo, Secret, User, Group, Filter, URL                  string
-	GrantURL, IfMatch, Position                                     string
+	GrantURL, IfMatch, Position, Edit                               string
 	Messages                                                        []command
 	Stored                                                          *bool
 	TTL, Interval                                                   float64
@@ -109,6 +109,7 @@ var (
 		tidings.ErrAuthentication: "Authentication", tidings.ErrForbidden: "Forbidden", tidings.ErrConflict: "Conflict",
 		tidings.ErrInvalidRequest: "InvalidRequest", tidings.ErrPositionGone: "PositionGone", tidings.ErrTopicClosed: "TopicClosed",
 		tidings.ErrNotSent: "NotSent", tidings.ErrQueueFull: "QueueFull", tidings.ErrTooLarge: "TooLarge",
+		tidings.ErrInvalidValue: "InvalidValue",
 	}
 )
 
@@ -204,6 +205,15 @@ func run(c command) (any, error) {
 		return describeReceipt(cl.Set(ctx, c.Topic, data, options))
 	case "clear":
 		return describeReceipt(cl.Clear(ctx, c.Topic, &tidings.ClearOptions{IfMatch: c.IfMatch}))
+	case "update":
+		return update(cl, c)
+	case "readValues":
+		values, err := cl.Values(ctx, c.Filter, &tidings.StateOptions{MaxBytes: c.MaxBytes})
+		texts := object{}
+		for topic, message := range values {
+			texts[topic] = string(message.Data)
+		}
+		return texts, err
 	case "state":
 		return nil, follow(cl, c)
 	case "values":
@@ -252,6 +262,30 @@ func run(c command) (any, error) {
 		return nil, w.err
 	}
 	panic("unknown command " + c.Op)
+}
+
+func update(cl *client, c command) (any, error) {
+	calls := 0
+	receipt, err := cl.Update(ctx, c.Topic, func(current *tidings.Message) (tidings.Edit, error) {
+		calls++
+		switch c.Edit {
+		case "keep":
+			return tidings.Keep(), nil
+		case "clear":
+			return tidings.Clear(), nil
+		case "throw":
+			return tidings.Clear(), &tidings.Error{Kind: tidings.ErrConflict, Detail: "from the function"}
+		}
+		counter := map[string][]int{"n": {0}}
+		if current != nil {
+			if err := current.Decode(&counter); err != nil {
+				return tidings.Keep(), err
+			}
+		}
+		counter["n"][0]++
+		return tidings.SetJSON(counter, &tidings.PublishOptions{TTL: seconds(c.TTL)}), nil
+	})
+	return object{"changed": receipt != nil, "calls": calls}, err
 }
 
 func connect(c command) (err error) {

@@ -29,6 +29,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
+import java.util.function.Function;
 import java.util.logging.Level;
 import java.util.logging.Logger;
 import javax.net.ssl.SSLContext;
@@ -60,7 +61,7 @@ public final class Adapter {
   static final class Command {
     long id;
     String op, name, client, tokenUrl, grantUrl, caFile, topic, text, hex, type, key, responseTopic, correlation, since;
-    String cursor, consumer, before, upTo, member, position, ifMatch, secret, user, group, filter, url;
+    String cursor, consumer, before, upTo, member, position, ifMatch, secret, user, group, filter, url, edit;
     String[] urls, subscribe, manage;
     List<String> filters, added;
     Map<String, List<String>> properties;
@@ -233,6 +234,18 @@ public final class Adapter {
     }
   }
 
+  static Object update(Command c, TidingsClient client) {
+    int[] calls = {0};
+    Function<Message, Edit> change = current -> {
+      calls[0]++;
+      if (c.edit.equals("throw")) throw new TidingsException(TidingsException.Kind.CONFLICT, "from the function");
+      if (!c.edit.equals("add")) return c.edit.equals("clear") ? Edit.clear() : Edit.keep();
+      int count = current == null ? 0 : current.getJson(JsonObject.class).getAsJsonArray("n").get(0).getAsInt();
+      return Edit.setJson(Map.of("n", List.of(count + 1)), options(c));
+    };
+    return object("changed", client.update(c.topic, change).join() != null, "calls", calls[0]);
+  }
+
   static Object run(Command c) throws Exception {
     TidingsClient client = c.client == null ? null : clients.get(c.client);
     Inbox inbox = c.name == null ? null : inboxes.get(c.name);
@@ -292,6 +305,14 @@ public final class Adapter {
                 .join());
       case "clear":
         return describe(client.clear(c.topic, options(c)).join());
+      case "update":
+        return update(c, client);
+      case "readValues":
+        Map<String, String> texts = new HashMap<>();
+        client.values(c.filter, c.maxBytes == null ? new StateOptions() : new StateOptions().maxBytes(c.maxBytes))
+            .join()
+            .forEach((topic, message) -> texts.put(topic, message.getText()));
+        return texts;
       case "state":
         states.put(c.name, new Values(c, client));
         states.get(c.name).state.loaded().join();

@@ -3,7 +3,7 @@
 import { setMaxListeners } from "node:events";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { InvalidRequestError, RefusedError, TidingsError } from "tidings";
+import { CLEAR, ConflictError, InvalidRequestError, RefusedError, TidingsError } from "tidings";
 import { connect, createGrants, createToken, DeadLetter } from "tidings/server";
 import WebSocket from "ws";
 
@@ -213,6 +213,24 @@ const commands = {
   async get({ client, topic }) {
     const { value, version } = await clients[client].get(topic, { signal: control.signal });
     return { version, value: value ? describe(value) : null };
+  },
+
+  async update({ client, topic, edit, ttl }) {
+    let calls = 0;
+    const change = (count = 0) => {
+      calls += 1;
+      if (edit === "throw") throw new ConflictError({ detail: "from the function" });
+      return { add: { n: [count + 1] }, clear: CLEAR }[edit];
+    };
+    const decode = edit === "add" ? (data) => data.n[0] : undefined;
+    const options = { decode, ttl: ttl && `${ttl * 1000}ms`, signal: control.signal };
+    const { changed } = await clients[client].update(topic, change, options);
+    return { changed, calls };
+  },
+
+  async readValues({ client, filter, maxBytes }) {
+    const values = await clients[client].values(filter, { maxBytes, signal: control.signal });
+    return Object.fromEntries([...values].map(([topic, { data }]) => [topic, data]));
   },
 
   async state({ name, client, filter, maxBytes, expectsJson }) {

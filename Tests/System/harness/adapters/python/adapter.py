@@ -102,6 +102,22 @@ async def clear(client, topic, ifMatch=None):
     return await result_of(clients[client].clear(topic, if_match=ifMatch))
 
 
+async def update(client, topic, edit, ttl=None):
+    def change(count):
+        counts.append(count)
+        if edit == "throw":
+            raise tidings.ConflictError("from the function")
+        return {"n": [(count or 0) + 1]} if edit == "add" else tidings.CLEAR if edit == "clear" else None
+
+    counts, decode = [], (lambda data: data["n"][0]) if edit == "add" else None
+    updated = await clients[client].update(topic, change, decode=decode, ttl=ttl)
+    return {"changed": updated.changed, "calls": len(counts)}
+
+
+async def readValues(client, filter, maxBytes=None):
+    return await clients[client].values(filter, **({"max_bytes": maxBytes} if maxBytes else {}))
+
+
 async def state(name, client, filter, maxBytes=None, expectsJson=False):
     async def copy_changes():
         with contextlib.suppress(tidings.TidingsError):  # `values` reports it.

@@ -12,7 +12,7 @@ enum Adapter {
     let id: Int!
     let op: String!
     let messages: [Command]?
-    let ifMatch: String?
+    let ifMatch, edit: String?
     let ttl, interval: Double?
     let size, index, maxBytes: Int?
     let stored, expectsJson: Bool?
@@ -170,6 +170,19 @@ enum Adapter {
       return ["version": value.version, "value": try value.message.map { try describe(.message($0)) }] as [String: Any?]
     case "set": return describe(try await set(command, clients[command.client!]!))
     case "clear": return describe(try await clients[command.client!]!.clear(command.topic!, ifMatch: command.ifMatch))
+    case "update":
+      var calls = 0
+      let receipt = try await clients[command.client!]!.update(command.topic!) { current in
+        calls += 1
+        if command.edit == "throw" { throw TidingsError(.conflict, "from the function") }
+        guard command.edit == "add" else { return command.edit == "clear" ? .clear : .keep }
+        let count = try current?.decode([String: [Int]].self)["n"]?.first ?? 0
+        return .set(json: ["n": [count + 1]], options: options(command))
+      }
+      return ["changed": receipt != nil, "calls": calls] as [String: Any]
+    case "readValues":
+      let maxBytes = command.maxBytes ?? TidingsState.defaultMaxBytes
+      return try await clients[command.client!]!.values(command.filter!, maxBytes: maxBytes).mapValues(\.text)
     case "state":
       let state = try await clients[command.client!]!.state(
         command.filter!, maxBytes: command.maxBytes ?? TidingsState.defaultMaxBytes)

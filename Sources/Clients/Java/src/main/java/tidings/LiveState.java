@@ -13,6 +13,7 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.Future;
 import org.jetbrains.annotations.NotNull;
 import org.jetbrains.annotations.Nullable;
@@ -31,6 +32,7 @@ public final class LiveState implements AutoCloseable {
   private static final long RELOAD_PAUSE_MILLIS = 250;
   /** If the wall clock has gained this much on the timers, the device has slept. */
   private static final long SLEEP_MILLIS = 1_000;
+  private static final long OUTAGE_CHECK_MILLIS = 250;
 
   private static final class Entry {
     final Message message;
@@ -145,6 +147,23 @@ public final class LiveState implements AutoCloseable {
   @Override
   public void close() {
     end(Transport.closed(), false);
+  }
+
+  /** Waits for the first load, and ends the state. A load that is making progress may outlast the deadline. */
+  Map<String, Message> readOnce(Task caller, long deadline) {
+    try {
+      while (!caller.await(loaded, OUTAGE_CHECK_MILLIS)) {
+        TidingsException failure = connection.lastFailure();
+        TidingsException end = failure == null ? null : transport.reasonToGiveUp(failure, Integer.MAX_VALUE, deadline);
+        if (end != null) throw end;
+      }
+      loaded.join();
+    } catch (CompletionException e) {
+      throw e.getCause() instanceof TidingsException ? (TidingsException) e.getCause() : e;
+    } finally {
+      close();
+    }
+    return snapshot();
   }
 
   static TidingsException tooLarge(String filter, long limit) {

@@ -14,9 +14,11 @@ import java.util.Base64;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.BiConsumer;
+import java.util.function.Function;
 import okhttp3.HttpUrl;
 import okhttp3.OkHttpClient;
 import okhttp3.Response;
@@ -173,9 +175,39 @@ public final class TidingsClient implements AutoCloseable {
   @NotNull
   public CompletableFuture<CurrentValue> get(@NotNull String topic) {
     if (topic.matches("\\.{0,2}"))
-      throw new IllegalArgumentException("Cannot get the topic '" + topic + "'. Use state.");
+      throw new IllegalArgumentException("Cannot get the topic '" + topic + "'. Use values.");
     Query query = new Query(Query.Type.CALL, topic, "topics", topic).acceptingNotFound();
     return transport.call(query, response -> new CurrentValue(topic, response, gson));
+  }
+
+  /** Reads the current values of a filter once, with the default options. */
+  @NotNull
+  public CompletableFuture<Map<String, Message>> values(@NotNull String filter) {
+    return values(filter, new StateOptions());
+  }
+
+  /** Reads the current values of all topics that match a filter once. Like {@link #get}, it gives up in an outage. */
+  @NotNull
+  public CompletableFuture<Map<String, Message>> values(@NotNull String filter, @NotNull StateOptions options) {
+    long deadline = transport.deadline();
+    LiveState state = state(filter, options, (topic, value) -> {});
+    return transport.submit(transport.threads::start, task -> state.readOnce(task, deadline));
+  }
+
+  /**
+   * Changes the current value of a topic without overwriting another writer's change. It calls {@code change} with the
+   * value, or with null if the topic has none, and writes the result only if the topic is still the same. The result
+   * is null if there was nothing to write. If {@code change} throws, the future fails with that exception.
+   *
+   * <p>After a conflict, {@code change} is called again, so it should have no side effects. It runs on a thread of the
+   * client. If the conflicts last for {@link Builder#retryFor}, the future fails with {@link Kind#CONFLICT}.
+   */
+  @NotNull
+  public CompletableFuture<@Nullable PublishResult> update(
+      @NotNull String topic, @NotNull Function<@Nullable Message, @NotNull Edit> change) {
+    Update update = new Update(this, topic, change);
+    update.read();
+    return update.result;
   }
 
   /** Makes text the current value of a topic, with the default options. */
@@ -360,7 +392,8 @@ public final class TidingsClient implements AutoCloseable {
     TokenProvider tokens;
     GrantProvider grants;
     Duration retryFor = Duration.ofSeconds(60);
-    BiConsumer<TidingsException, Duration> onRetry = (error, delay) -> {};
+    BiConsumer<TidingsException, Duration> onRetry =
+        (error, delay) -> Transport.LOG.warning(error.getMessage() + " Retrying in " + delay.toMillis() + " ms.");
     OkHttpClient http;
     private Gson gson;
     private Executor callbackExecutor = Runnable::run;
@@ -401,7 +434,7 @@ public final class TidingsClient implements AutoCloseable {
       return this;
     }
 
-    /** Tells this function each failure that will be retried, and the delay. It is called on a background thread. */
+    /** Tells this function each retry and its delay, on a background thread. By default, retries are logged. */
     @NotNull
     public Builder onRetry(@NotNull BiConsumer<TidingsException, Duration> function) {
       onRetry = requireNonNull(function, "function");

@@ -305,7 +305,6 @@ final class Transport {
   }
 
   void reportRetry(TidingsException failure, long delay) {
-    LOG.log(Level.FINE, "{0} Retrying in {1} ms.", new Object[] {failure.getMessage(), delay});
     try {
       onRetry.accept(failure, Duration.ofMillis(delay));
     } catch (RuntimeException e) {
