@@ -14,7 +14,7 @@ struct LimitReview: Sendable {
 
   let hasSharedLimits: Bool
   private let servers: Set<AccessRule.Subject>
-  /// The rules that let many clients publish, while no rule gives all of these clients `writes`.
+  /// The rules for many clients, while no rule gives all of these clients `writes`.
   private let unlimited: [AccessRule]
 
   init(_ rules: [AccessRule]) {
@@ -33,8 +33,7 @@ struct LimitReview: Sendable {
     }
     unlimited = rules.filter { rule in
       if case .user = rule.subject { return false }
-      return !rule.publishFilters.isEmpty && !servers.contains(rule.subject)
-        && limited.isDisjoint(with: rule.subject.wider + [rule.subject])
+      return !servers.contains(rule.subject) && limited.isDisjoint(with: rule.subject.wider + [rule.subject])
     }
     self.servers = servers
     self.hasSharedLimits = hasSharedLimits
@@ -42,16 +41,25 @@ struct LimitReview: Sendable {
 
   func missingLimits(under settings: ClusterSettings) -> [LimitWarning] {
     unlimited.compactMap { rule in
-      let open = rule.publishFilters.first { $0.widest.map(settings.limitsEachUser) != true }
-      return open.map { filter in
+      danger(of: rule, under: settings).map {
         LimitWarning(
-          problem:
-            "line \(rule.line) of the access rules lets many clients publish to \(filter) without a limit on their"
-            + " bytes, so one of them can evict the history of all others",
+          problem: "line \(rule.line) of the access rules lets many clients \($0)",
           hint: "add a line such as '\(rule.subject.text) \(Self.suggestedLimit)', or"
             + " '\(rule.subject.text) writes unlimited' if you trust them all")
       }
     }
+  }
+
+  private func danger(of rule: AccessRule, under settings: ClusterSettings) -> String? {
+    if let filter = rule.publishFilters.first(where: { $0.widest.map(settings.limitsEachUser) != true }) {
+      return "publish to \(filter) without a limit on their bytes, so one of them can evict the history of all others"
+    }
+    // A client that may read a topic may also enter it, and each join and leave is then stored.
+    for case .subscribe(let filter) in rule.permissions {
+      guard let widest = filter.widest, settings.presenceEvents.contains(where: widest.overlaps) else { continue }
+      return "enter \(filter) without a limit on their bytes, so one of them can use up the space for presence events"
+    }
+    return nil
   }
 
   func ineffectiveLimits(in rules: [AccessRule]) -> [LimitWarning] {

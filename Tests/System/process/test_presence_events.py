@@ -5,8 +5,9 @@ import secrets
 import subprocess
 
 import pytest
+from harness.access import create_token
 from harness.node import BINARY, Node, until
-from harness.sse import SSEStream
+from harness.sse import SSE, SSEStream
 from harness.stored import run, succeed
 from harness.websocket import WebSocket
 
@@ -82,8 +83,22 @@ def test_limit():
         assert any(b"tidings.gap" in line for line in stream.lines())
         until(lambda: node.metric("tidings_presence_rows_dropped_total") > 0, 30, "the dropped events to be counted")
         assert "gap" in node.json(f"{EVENTS}&cursor={start}")
+        notices = until(lambda: node.json("/v1/cluster")["cluster"].get("notices"), 30, "a notice")
+        assert ["'users writes 10MiB/day'" in notice for notice in notices] == [True]
         chat = node.json(f"/v1/events?topic=%23&cursor={start.rsplit('.', 1)[0]}.0")
         assert ([each["data"] for each in chat["events"]], chat.get("gap")) == (["kept"], None)
+
+
+def test_the_status_warns_of_a_member_without_a_limit(tmp_path):
+    """A token that only allows reading can still fill the space for presence events"""
+    secret = secrets.token_hex(32).encode()
+    (tmp_path / "secret").write_bytes(secret)
+    (tmp_path / "rules").write_text("anyone status\n")
+    access = ("--jwt-secret-file", str(tmp_path / "secret"), "--access", str(tmp_path / "rules"))
+    reader = {"Authorization": f"Bearer {create_token(secret, 'ann', 600, tidings={'subscribe': ['rooms/+']})}"}
+    with Node("--presence-events", "rooms/+", *access) as node, SSEStream(node.port, "enter=rooms/1", SSE | reader):
+        (notice,) = until(lambda: node.json("/v1/cluster")["cluster"].get("notices"), 30, "a notice")
+        assert "user:ann has entered rooms/1 without a limit" in notice
 
 
 @pytest.mark.parametrize("setting, status", [("none", 409), ("rooms/+", 201)])

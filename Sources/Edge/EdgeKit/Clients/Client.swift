@@ -145,6 +145,9 @@ public protocol ClientCommands: ClientState {
   /// user was admitted meanwhile. For `reserve`, see `Account.checkWriteLimit`.
   func admitRequest(topic: Bytes, reserve: Int?, _ body: () throws(Problem) -> Void) throws(Problem)
 
+  /// Call this when the client enters a topic whose joins and leaves are stored. The status warns if no rule limits that.
+  func notePresenceEvents(of topic: Topic)
+
   // MARK: Reading
 
   /// The commands for a protocol that has a `subscriber`.

@@ -20,7 +20,7 @@ public struct PresencePlugin: Plugin {
       if row.kind.grace == .members {
         presence.reported(row, rejectedFor: rejection)
       } else if rejection != nil {
-        leftOut.add()
+        leftOut.add(.memory)
       }
     }
     registry.receive[.feature(.presence)] = { reply in
@@ -44,29 +44,48 @@ extension EdgeCommands {
   func makePresenceTicket() -> Ticket { Ticket(.feature(.presence), requestNumbers.next()) }
 }
 
-/// Counts the members, channels and patterns that were dropped for lack of memory, for a metric and a status notice.
+/// Counts the members, channels and patterns that were dropped, for a metric and a status notice.
 final class LeftOutRows {
+  enum Cause: CaseIterable {
+    case memory
+    /// Presence events or announcements have used up their part of the retention. All users share that part, so the
+    /// member whose event was dropped is rarely the one to blame.
+    case sizeLimit
+
+    fileprivate var notice: String {
+      switch self {
+      case .memory:
+        "subscribers, counts and webhooks have missed members or channels, because there was no room for them;"
+          + " give the smallest broker more memory"
+      case .sizeLimit:
+        "subscribers and webhooks have missed joins and leaves, because these events have reached their size limit;"
+          + " limit each user with a line such as 'users writes 10MiB/day' in the access rules, or raise the size in"
+          + " the setting 'retention'"
+      }
+    }
+  }
+
   private unowned let edge: EdgeContext
   private var count = 0
-  private var lastTime: Instant?
+  /// For lookups only.
+  private var lastTimes: [Cause: Instant] = [:]
 
   fileprivate init(_ registry: Registry) {
     edge = registry.edge
     registry.reports.append { [self] in report(to: &$0) }
   }
 
-  func add() {
+  func add(_ cause: Cause) {
     count += 1
-    lastTime = edge.now
+    lastTimes[cause] = edge.now
   }
 
   private func report(to report: inout PluginReport) {
     report.count(
       "tidings_presence_rows_dropped_total",
       "Members, channels and patterns that were not counted or announced for lack of room.", count)
-    guard let lastTime, edge.now - lastTime < PluginReport.noticeTime else { return }
-    report.notices.append(
-      "subscribers, counts and webhooks have missed members or channels, because there was no room for them;"
-        + " give the smallest broker more memory")
+    for cause in Cause.allCases {
+      if let time = lastTimes[cause], edge.now - time < PluginReport.noticeTime { report.notices.append(cause.notice) }
+    }
   }
 }

@@ -128,6 +128,7 @@ public final class PresenceService: TopicHolder {
           .badRequest, "A topic with presence events can have at most \(PresenceEvents.longestTopic) bytes.")
       }
       try client.checkWriteLimit()
+      if announcer == PresenceEvents.announcer { client.notePresenceEvents(of: topic) }
     }
     guard let presence = clients[client.key] else { return }
     let most = PresenceLimits.connectionTopics

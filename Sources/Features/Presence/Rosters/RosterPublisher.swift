@@ -19,7 +19,7 @@ final class RosterPublisher {
   /// What waits for the result of a ticket.
   private enum Record {
     /// `gap` is the topic whose subscribers must be told if the message is dropped.
-    case announcement(ofRowOf: Owner, gap: Filter?)
+    case announcement(gap: Filter?)
     case gapMark
   }
 
@@ -46,7 +46,7 @@ final class RosterPublisher {
       let ticket = edge.makePresenceTicket()
       let record = message.encoded(key: Bytes(change.row.ownerOfAnnouncements.qualify(change.id)))
       let gap = change.row.hasPresenceEvents ? Filter(Topic(trusting: message.topic)) : nil
-      records[ticket.number] = (round, .announcement(ofRowOf: change.row.owner, gap: gap))
+      records[ticket.number] = (round, .announcement(gap: gap))
       attempt.unanswered += 1
       node.publish(encoded: record.bytes, isFromServer: false, expectedHead: nil, ticket)
     }
@@ -59,8 +59,8 @@ final class RosterPublisher {
     else { return }
     attempt.unanswered -= 1
     if case .refused(let error) = result.outcome {
-      if case .announcement(let owner, let gap) = record, error.dropsAnnouncement {
-        reportDropped(error, ofRowOf: owner)
+      if case .announcement(let gap) = record, error.dropsAnnouncement {
+        reportDropped(error)
         if let gap, attempt.gaps.insert(gap).inserted {
           let ticket = edge.makePresenceTicket()
           records[ticket.number] = (round, .gapMark)
@@ -74,10 +74,11 @@ final class RosterPublisher {
     continueWith(attempt, of: round)
   }
 
-  private func reportDropped(_ error: ShardError, ofRowOf owner: Owner) {
-    if error == .memoryFull || Problem(error).limit != nil { leftOut.add() }
-    edge.record(error, ofRecordOf: owner)
-    let reason = Problem(error).detail
+  private func reportDropped(_ error: ShardError) {
+    let problem = Problem(error)
+    if problem.limit == .user { leftOut.add(.sizeLimit) }
+    if error == .memoryFull || problem.limit == .keys { leftOut.add(.memory) }
+    let reason = problem.limit == .user ? "These events have reached their size limit." : problem.detail
     edge.node.warn(
       "announcement-refused", "Subscribers and webhooks were not told that a client joined or left. \(reason)", [:])
   }

@@ -50,19 +50,21 @@ struct UserLimitTests {
   }
 
   @Test(
-    "A rule that lets many clients publish gets a warning, unless all of them have a limit on their bytes",
+    "A rule that lets many clients store messages or presence events gets a warning, unless all of them have a limit on their bytes",
     arguments: [
       ("users publish a/{user}", true), ("claim role=x manage a", true),
       ("anyone publish a\nusers writes 1MiB/day", true),
       ("users publish a, messages 5/s", true), ("users publish #", true), ("user ann publish a", false),
       ("users publish a\nanyone writes 1MiB/day", false), ("users publish a, writes unlimited", false),
       ("claim role=x publish a\nusers writes 1MiB/day per org", false), ("claim role=x publish a, server", false),
-      ("users publish chat/{user}, publish typing/+", false),
+      ("users publish chat/{user}, publish typing/+", false), ("users subscribe news/#", false),
+      ("users subscribe rooms/{user}", true), ("users subscribe rooms/+, writes 1MiB/day", false),
     ])
   func missingLimit(rules: String, warns: Bool) throws {
     var settings = ClusterSettings()
     settings.rules = [.init(try Filter("chat/#"), .init(bytesPerUser: 1 << 20))]
     settings.unstored = [try Filter("typing/#")]
+    settings.presenceEvents = [try Filter("rooms/+")]
     #expect(AccessPolicy(try AccessFile(parsing: rules)).missingLimits(under: settings).count == (warns ? 1 : 0))
   }
 

@@ -3,10 +3,10 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// A client that has stored a message without any limit on its bytes.
+/// A client that has stored a message or a presence event without any limit on its bytes.
 struct UnlimitedPublish {
-  let account: String
-  let topic: String
+  /// Who did what, and why that is dangerous.
+  let problem: String
   let at: Instant
   /// Other rules or settings may have given the client a limit since.
   let rulesVersion: Int
@@ -23,9 +23,19 @@ extension AccessService {
       settings.isUnstored(name) || settings.rules.first { $0.filter.matches(name) }?.limits.bytesPerUser != nil
     }
     guard !isBounded else { return }
+    note("has published to \(Bytes(copying: topic).text)", "evict the history of all others", by: connection)
+  }
+
+  func noteUnlimitedEntering(of topic: Topic, by connection: Connection) {
+    guard recentUnlimitedPublish == nil else { return }
+    note("has entered \(topic)", "use up the space for presence events", by: connection)
+  }
+
+  private func note(_ action: String, _ danger: String, by connection: Connection) {
+    let account = connection.access.accounts.first?.account ?? ""
     unlimitedPublish = UnlimitedPublish(
-      account: connection.access.accounts.first?.account ?? "", topic: Bytes(copying: topic).text, at: now,
-      rulesVersion: rulesVersion.ofFiles, settingsVersion: settings.version)
+      problem: "\(account) \(action) without a limit on its bytes, so it can \(danger)", at: now,
+      rulesVersion: rulesVersion.ofFiles, settingsVersion: edge.clusterSettings.version)
   }
 
   private var recentUnlimitedPublish: UnlimitedPublish? {
@@ -40,9 +50,14 @@ extension AccessService {
       report.notices.append("\(warning.problem); \(warning.hint)")
     } else if let last = recentUnlimitedPublish {
       report.notices.append(
-        "\(last.account) has published to \(last.topic) without a limit on its bytes, so it can evict the history of all"
-          + " others; add a line such as 'users writes 10MiB/day' to the access rules, or 'users writes unlimited' if you"
-          + " trust all users")
+        "\(last.problem); add a line such as 'users writes 10MiB/day' to the access rules, or 'users writes unlimited' if"
+          + " you trust all users")
     }
+  }
+}
+
+extension Connection {
+  func notePresenceEvents(of topic: Topic) {
+    if access.lacksWritesRule { edge.access.noteUnlimitedEntering(of: topic, by: self) }
   }
 }
