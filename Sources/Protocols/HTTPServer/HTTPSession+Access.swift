@@ -127,11 +127,13 @@ extension HTTPSession {
     return values
   }
 
-  /// Whether the request is known to have come over HTTPS, which a proxy may have decrypted.
+  /// Whether the request is known to have come over HTTPS, which a proxy may have decrypted. For a WebSocket, Traefik
+  /// reports that as `wss`.
   func usesHTTPS(_ client: Client) -> Bool {
     if edge.socketFacts.isEncrypted(client) { return true }
     return [head.first(.origin), head.first(.xForwardedProto)].contains { field in
-      field.map { headSpan.text($0).utf8.starts(with: "https".utf8) } ?? false
+      let text = field.map { headSpan.text($0).lowercased() } ?? ""
+      return text.hasPrefix("https") || text.hasPrefix("wss")
     }
   }
 

@@ -91,6 +91,7 @@ OWN = {"Host": "live.shop.example", "X-Forwarded-Proto": "https"}
         ({"Origin": "https://blog.shop.example", "Sec-Fetch-Site": "same-origin"}, 401),
         ({"Origin": "http://localhost:3000"}, 401),
         ({"Origin": "http://live.shop.example"}, 401),
+        ({"Origin": "http://live.shop.example", "X-Forwarded-Proto": "wss"}, 401),
         ({"Origin": "https://live.shop.example", "Sec-Fetch-Site": "cross-site"}, 401),
         ({"Origin": "http://app.shop.example"}, 403),
         ({"Origin": f"{APP}:8443"}, 403),
