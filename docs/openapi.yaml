@@ -355,7 +355,7 @@ paths:
         - {name: topics, in: query, description: The same as `topic`., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
         - {name: cursor, in: query, description: "Resume after this cursor. Takes precedence over `since`, `last` and `retained`.", schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - {name: added, in: query, description: "One of the filters that the cursor was not made for; can be repeated. It starts with new messages, or as `last`, `retained` or `addedCursor` says.", schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
-        - {name: addedCursor, in: query, description: "The added filters continue after this older cursor. Beyond 1 MiB of messages, they get a gap.", schema: {$ref: "#/components/schemas/Cursor"}}
+        - {name: addedCursor, in: query, description: "The added filters continue after this older cursor. A stream sends the notice `checkpoint` after about each MiB.", schema: {$ref: "#/components/schemas/Cursor"}}
         - {name: skipRefused, in: query, description: "Continue without the filters that are invalid or forbidden, and report each. Not with `consumer` or `group`.", schema: {type: boolean, default: false}}
         - {name: notify, in: query, description: "Further notices that the client wants; can be repeated.", schema: {type: array, items: {$ref: "#/components/schemas/OptionalNotice"}}}
         - {name: lastEventId, in: query, description: The same as the header `Last-Event-ID`., schema: {$ref: "#/components/schemas/CursorOrNone"}}

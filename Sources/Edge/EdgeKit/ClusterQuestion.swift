@@ -1,4 +1,5 @@
 public import Core
+public import ShardAPI
 
 /// A request that is broadcast to all event loops of all nodes, for state that only they have, such as their clients.
 ///
@@ -14,8 +15,9 @@ public protocol ClusterQuestion: Coded {
 public enum QuestionLimits {
   /// A node that has not answered completely after this time is missing.
   public static let timeout = TimeSpan.seconds(3)
-  /// The questions of one event loop that wait for answers. Further ones are refused. Each sign of life of a presence
-  /// member is a question, so this covers 25,000 members on a node that takes a second to answer.
+  /// The questions of one event loop that wait for answers. Beyond that, only accounts with few of them can ask; see
+  /// `AccountID.hasRoom`. Each sign of life of a presence member is a question, so this covers 25,000 members on a node
+  /// that takes a second to answer.
   public static let pending = 1024
   public static let questionBytes = 64 << 10
   /// The size limit for one event loop's answer. A larger answer is dropped, and its node is reported as missing.
@@ -39,13 +41,13 @@ public struct ClusterAnswers<Answer> {
 extension NodeControl {
   /// Asks all event loops of all nodes, or of the nodes with these names. It checks no permission.
   public func ask<Question: ClusterQuestion>(
-    _ question: Question, of nodes: Set<String>? = nil,
+    _ question: Question, of nodes: Set<String>? = nil, for account: AccountID,
     then: @escaping (Result<ClusterAnswers<Question.Answer>, Problem>) -> Void
   ) {
     guard let bytes = try? question.encoded(), bytes.count <= QuestionLimits.questionBytes else {
       return then(.failure(Problem(.badRequest, "A parameter of the request is too long.")))
     }
-    ask(tag: Question.tag, bytes, of: nodes) { result in
+    ask(tag: Question.tag, bytes, of: nodes, for: account) { result in
       then(
         result.map { encoded in
           var answers = ClusterAnswers<Question.Answer>()

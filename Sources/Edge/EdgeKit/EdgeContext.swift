@@ -118,43 +118,47 @@ extension EdgeCommands {
 
   /// The cursor of a new subscription, with the start in each of its shards.
   public func makeCursor(for query: ReadQuery, subscription: String = "") -> SubscriptionCursor {
+    let given = query.start.clientCursor
     var own = query
-    switch query.start {
-    case .cursor(let cursor): own.start = .cursor(translate(cursor, for: query.filters))
-    case .remainingValues(let cursor, _) where cursor.cluster != settings.cluster:
-      // The values come shard by shard, and the restored cluster can have other shards. So they all come again.
-      own.start = .remainingValues(translate(cursor, for: query.filters), after: Position(ShardID(0), .zero))
-    default: break
-    }
+    if let given { own.start = .resume(translate(given, for: query.filters)) }
     var cursor = SubscriptionCursor(own, subscriptionID: subscription, in: settings.cluster, shardMap: shardMap)
-    if let given = query.start.cursor, given.cluster != own.start.cursor?.cluster {
-      cursor.foreignCursor = given.description
-    }
+    if let given, given.cluster != own.start.clientCursor?.cluster { cursor.foreignCursor = given.description }
     return cursor
   }
 
   /// Turns a cursor from before a restore into one of this cluster. Any other cursor is returned unchanged.
-  public func translate(_ cursor: Cursor, for filters: [Filter]) -> Cursor {
+  public func translate(_ cursor: ClientCursor, for filters: [Filter]) -> ClientCursor {
     guard cursor.cluster != settings.cluster else { return cursor }
-    return clusterSettings.translate(cursor, for: filters, into: settings.cluster, map: shardMap) ?? cursor
+    return cursor.translated(by: clusterSettings, for: filters, into: settings.cluster, map: shardMap) ?? cursor
   }
 
   /// Refuses a cursor with a shard that is not even planned. For a planned one, the reader waits.
   public func check(_ start: ReadQuery.Start) throws(Problem) {
-    guard let cursor = start.cursor, cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor),
+    guard let cursor = start.clientCursor, cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor),
       !isAwaited(cursor.newestShard)
     else { return }
-    throw Problem(
-      .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
-      cause: .electing)
+    throw .unknownShard
   }
 
   /// Whether the shard is planned, but not in `shardMap` yet. Another edge may have learned of its split first.
-  public func isAwaited(_ shard: ShardID) -> Bool {
-    shard.index >= shardMap.count && shard.index < clusterSettings.plannedMap.count
+  public func isAwaited(_ shard: ClientShard) -> Bool {
+    !shardMap.contains(shard) && clusterSettings.plannedMap.contains(shard)
+  }
+
+  /// The shards that exist, and those that are being split off.
+  public var newestMap: ShardMap {
+    clusterSettings.plannedMap.count > shardMap.count ? clusterSettings.plannedMap : shardMap
   }
 
   public func shard(of topic: Bytes) -> ShardID { shardMap.shard(of: topic) }
+}
+
+extension Problem {
+  public static var unknownShard: Problem {
+    Problem(
+      .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
+      cause: .electing)
+  }
 }
 
 /// What one edge event loop has counted since it started.

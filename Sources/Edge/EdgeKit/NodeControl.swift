@@ -1,5 +1,6 @@
 public import Access
 public import Core
+public import ShardAPI
 
 /// The node-wide state and operations that plug-ins can use from an event loop. Each callback is called once, on the
 /// event loop that made the call.
@@ -14,9 +15,9 @@ public protocol NodeControl: AnyObject {
   /// The metrics, in Prometheus' text format.
   func metrics(then: @escaping (Bytes) -> Void)
   func summary(then: @escaping (NodeSummary) -> Void)
-  /// Sends an encoded `ClusterQuestion`. Plug-ins use `ask(_:of:then:)`.
+  /// Sends an encoded `ClusterQuestion`. Plug-ins use `ask(_:of:for:then:)`.
   func ask(
-    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?, for account: AccountID,
     then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void)
 
   /// Starts a command on a node. The result, a JSON object, does not wait for the command to finish.

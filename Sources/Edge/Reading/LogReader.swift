@@ -90,8 +90,8 @@ open class LogReader {
   private var isFeedLive: Bool { feedState == .live }
 
   /// A cursor of the client that names a shard which this event loop has not adopted yet.
-  public final var cursorAheadOfMap: Cursor? {
-    for index in cursors.indices { if let start = cursors[index].startAheadOfMap { return start.cursor } }
+  public final var cursorAheadOfMap: ClientCursor? {
+    for index in cursors.indices { if let cursor = cursors[index].cursorAheadOfMap { return cursor } }
     return nil
   }
 

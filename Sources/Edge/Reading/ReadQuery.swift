@@ -18,24 +18,18 @@ public struct ReadQuery {
     case last(Int)
     /// The current values first, then all later messages.
     case current
-    case cursor(Cursor)
-    /// The current values after a position, in the order of shards and offsets. Then all messages after the cursor.
-    case remainingValues(Cursor, after: Position)
+    /// What the client lacks after its cursor.
+    case resume(ClientCursor)
 
-    public var cursor: Cursor? {
-      switch self {
-      case .cursor(let cursor), .remainingValues(let cursor, _): cursor
-      case .latest, .earliest, .time, .last, .current: nil
-      }
-    }
+    /// Resumes after a cursor that the node has made or stored itself.
+    public static func cursor(_ cursor: Cursor) -> Start { .resume(ClientCursor(cursor)) }
 
-    public var seen: DatabaseSnapshot? { if case .cursor(let cursor) = self { cursor.seen } else { nil } }
+    public var clientCursor: ClientCursor? { if case .resume(let cursor) = self { cursor } else { nil } }
 
-    /// Parses a cursor as a client has received it.
-    public init(cursor text: String) throws(CursorError) {
-      let (cursor, lastValue) = try Cursor.parse(text)
-      self = lastValue.map { .remainingValues(cursor, after: $0) } ?? .cursor(cursor.startOfAnyFilters)
-    }
+    /// Whether only messages after a cursor follow, and no current values.
+    public var isAfterCursor: Bool { clientCursor?.isAmongValues == false }
+
+    public var seen: DatabaseSnapshot? { clientCursor?.seen }
   }
 
   public init(filters: [Filter], start: Start, wantsNewest: Bool = false) {

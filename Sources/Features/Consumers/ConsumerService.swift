@@ -38,12 +38,9 @@ public final class ConsumerService {
   }
 
   /// The cursor that a consumer stores for this acknowledgement. Nil if the cursor belongs to an unrelated cluster.
-  public func storable(_ acknowledged: Cursor) -> Cursor? {
+  public func storable(_ acknowledged: ClientCursor) -> Cursor? {
     let cursor = edge.translate(acknowledged, for: [])
-    let hasKnownShards = (cursor.positions + cursor.known).allSatisfy {
-      $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard)
-    }
-    return cursor.cluster == edge.settings.cluster && hasKnownShards ? cursor : nil
+    return cursor.cluster == edge.settings.cluster ? cursor.checked(against: edge.newestMap) : nil
   }
 
   /// Finds the client's own consumer with this name, or creates it from the query.
@@ -88,11 +85,16 @@ public final class ConsumerService {
       throw Problem(
         .notFound, "There is no consumer with this name. To create it, add topic=FILTER.", cause: .noSuchConsumer)
     }
-    switch query.start {
-    case .last, .current, .remainingValues:
+    let hasOwnStart =
+      switch query.start {
+      case .last, .current: true
+      case .resume(let cursor): cursor.isAmongValues
+      case .latest, .earliest, .time: false
+      }
+    if hasOwnStart {
       throw Problem(.badRequest, "A new consumer can start at since=… or at a cursor, but not with last or retained.")
-    default:
-      guard query.filters.count > Consumer.maximumFilters else { return }
+    }
+    if query.filters.count > Consumer.maximumFilters {
       throw Problem(
         .invalid("a consumer can have at most \(Consumer.maximumFilters) filters; use wildcards or several consumers"))
     }

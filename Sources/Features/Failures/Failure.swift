@@ -21,13 +21,13 @@ public struct Failure {
   public let attempts: Int
   public let reason: String
   /// The topic, position and time of the original message.
-  public let topic: Topic, position: Position, time: WallTime
+  public let topic: Topic, position: ClientPosition, time: WallTime
 
   public init(of record: RecordView, at position: Position, _ receiver: Receiver, attempts: Int, reason: String) {
     self.receiver = receiver
     self.attempts = attempts
     self.reason = Self.shortened(reason)
-    self.position = position
+    self.position = ClientPosition(position)
     topic = Topic(trusting: Bytes(copying: record.topic))
     time = record.time
   }
@@ -49,7 +49,7 @@ public struct Failure {
       return nil
     }
     guard let topic = field("topic").flatMap({ try? Topic(Self.unescaped($0)) }),
-      let position = field("position").flatMap({ try? Position(parsing: $0[...]) }),
+      let position = field("position").flatMap({ ClientPosition($0) }),
       let time = field("time").flatMap({ WallTime(timestamp: $0) })
     else { return nil }
     self.topic = topic

@@ -51,7 +51,7 @@ public final class FailureService {
 
   /// Reads a message that is to be stored or sent again. The caller has checked the client's permission.
   public func read(
-    _ position: Position, of topic: Topic, for client: Client, then: @escaping (Result<Bytes, Problem>) -> Void
+    _ position: ClientPosition, of topic: Topic, for client: Client, then: @escaping (Result<Bytes, Problem>) -> Void
   ) {
     authority.readMessage(at: position, of: topic, for: client, then: then)
   }

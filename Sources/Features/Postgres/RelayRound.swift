@@ -48,7 +48,7 @@ final class RelayRound {
     _ reply: Exchange.Reply, requestedAt: Instant, _ filters: [Filter], _ client: Client, _ authority: any NodeAuthority
   ) throws(Problem) {
     let edge = client.context
-    let cursor = reply.position.cursor.flatMap { try? Cursor(parsing: $0) }.flatMap {
+    let cursor = reply.position.cursor.flatMap { try? ClientCursor(parsingAfterValues: $0) }.flatMap {
       $0.cluster == edge.settings.cluster ? $0 : nil
     }
     let map = edge.shardMap

@@ -25,7 +25,7 @@ public struct APIPlugin: Plugin {
     http.add([.post], "/v1/alive", [], SignOfLife.receive)
     let presence: PresenceService = registry.service()
     registry.answer(StreamRenewal.self) { [unowned edge = registry.edge] renewal, reply in
-      reply(renewal.apply(on: edge, isAlive: presence.noteSignOfLife))
+      renewal.apply(on: edge, isAlive: presence.noteSignOfLife, reply: reply)
     }
     http.add([.get, .head], "/v1/subscribers", [], SubscriberQuery(counts: registry.service()).run)
     http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)

@@ -56,7 +56,7 @@ struct ConsumerRoutes {
     let owner = try parameters.parse(request, accepting: ["owner", "since"])
     try withConsumer(request, of: owner) { [parameters] stored in
       send(.show(name: stored), stored, request) { consumer throws(Problem) in
-        try parameters.findReset(of: consumer.filters, request) { cursor in
+        try parameters.start.findReset(of: consumer.filters, request) { cursor in
           let reset = ConsumerOperation.acknowledge(name: stored, cursor: cursor, reset: true)
           send(reset, stored, request) { consumer in
             record("reset", stored, request.client)
@@ -99,11 +99,11 @@ struct ConsumerRoutes {
       }
     } catch { throw Problem(.badRequest, "The body is not a JSON object: \(error.description).") }
     guard let text else { throw Problem(.badRequest, "The body must be {\"cursor\":\"…\"}.") }
-    let given: Cursor
-    do throws(CursorError) { given = try Cursor(parsing: text) } catch {
+    let given: ClientCursor
+    do throws(CursorError) { given = try ClientCursor(parsingAfterValues: text) } catch {
       throw Problem(.badRequest, "\(error.description).")
     }
-    try request.edge.check(.cursor(given))
+    try request.edge.check(.resume(given))
     guard let cursor = consumers.storable(given) else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.")
     }

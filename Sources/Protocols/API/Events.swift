@@ -51,51 +51,58 @@ final class Events {
     let body = request.body
     if method == .post || method == .query { try parameters.parseBody(body.bytes) }
     for grant in request.grantsInHeader { try parameters.apply("grant", grant) }
-    try parameters.requireValidFilters()
-    try read(&parameters, request)
+    try parameters.validate()
+    let grants = ReadAccess.presentGrants(of: parameters, for: request.client) { [self, parameters] grants in
+      do throws(Problem) { try read(parameters, grants, request) } catch { request.respond(error) }
+    }
+    if let grants { try read(parameters, grants, request) }
   }
 
-  private func read(_ parameters: inout ReadParameters, _ request: Request) throws(Problem) {
+  private func read(_ parameters: ReadParameters, _ grants: GrantCheck, _ request: Request) throws(Problem) {
     let client = request.client
-    guard parameters.presentGrants(of: client) else {
-      return parameters.waitForTurn(of: client) { [self] waited in
-        var parameters = waited
-        do throws(Problem) { try read(&parameters, request) } catch { request.respond(error) }
-      }
-    }
-    try parameters.admit(client)
+    let access = try ReadAccess(parameters, grants, client)
     let worker = try parameters.workerOptions(at: request.edge.wallTime)
-    try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
+    let plan = try ReadPlan(
+      parameters, filters: access.filters, lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.
-    try client.requireAccess(toRequested: parameters.filters)
-    try client.checkBudget(for: parameters.filters)
+    try client.requireAccess(toRequested: access.filters)
+    try client.checkBudget(for: access.filters)
     let stream = try stream(for: request, parameters)
-    if parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty,
+    if parameters.consumer != nil || worker != nil || !access.presence.topicsToEnter.isEmpty,
       request.mayBeFromOtherSite
     {
       throw Problem(
         .forbidden, "Pages of other sites cannot use durable consumers or consumer groups, or enter topics.")
     }
     if let worker { return try workers.join(worker, stream?.session, waitSeconds: parameters.waitSeconds, request) }
-    if stream == nil, !parameters.presence.topicsToWatch.isEmpty {
+    if stream == nil, !access.presence.topicsToWatch.isEmpty {
       throw Problem(
         .badRequest, "presence=TOPIC requires a stream. Accept text/event-stream, or query GET /v1/presence.")
     }
-    if stream == nil, !parameters.presence.topicsToEnter.isEmpty, (parameters.waitSeconds ?? 0) == 0 {
+    if stream == nil, !access.presence.topicsToEnter.isEmpty, (parameters.waitSeconds ?? 0) == 0 {
       throw Problem(
         .badRequest, "enter=TOPIC requires a connection that stays open. Add wait=SECONDS, or accept text/event-stream."
       )
     }
-    if stream == nil, parameters.filters.isEmpty, parameters.consumer == nil {
+    if stream == nil, access.filters.isEmpty, parameters.consumer == nil {
       throw Problem(.badRequest, "A poll needs topic=FILTER. Only a stream can have presence alone.")
     }
-    try presence.check(parameters.presence, client)
-    guard let name = parameters.consumer else { return try start(parameters.query, nil, parameters, stream, request) }
-    let opened = request.onSuccess { [self, parameters] (opened: (consumer: Consumer, isNew: Bool)) throws(Problem) in
-      let cursor = opened.consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
-      try start(opened.consumer.query, cursor, parameters, stream, request)
+    try presence.check(access.presence, client)
+    func start(_ query: ReadQuery, _ cursor: StoredCursor?) throws(Problem) {
+      if let stream {
+        try self.start(stream, query, plan.addedFilters, cursor, access, request)
+      } else if let filters = plan.addedFilters {
+        try polls.join(filters, parameters, access, request)
+      } else {
+        try polls.start(query, cursor, parameters, access, request)
+      }
     }
-    consumers.open(name, parameters.query, client, then: opened)
+    guard let name = parameters.consumer else { return try start(plan.query, nil) }
+    let opened = request.onSuccess { (opened: (consumer: Consumer, isNew: Bool)) throws(Problem) in
+      let cursor = opened.consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
+      try start(opened.consumer.query, cursor)
+    }
+    consumers.open(name, plan.query, client, then: opened)
   }
 
   /// Nil for a poll.
@@ -116,22 +123,19 @@ final class Events {
   }
 
   private func start(
-    _ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ stream: EventStream?,
-    _ request: Request
-  )
-    throws(Problem)
-  {
-    guard let stream else { return try polls.start(query, cursor, parameters, request) }
+    _ stream: EventStream, _ query: ReadQuery, _ addedFilters: AddedFilters?, _ cursor: StoredCursor?,
+    _ access: ReadAccess, _ request: Request
+  ) throws(Problem) {
     if request.options.isHead { return stream.session.begin(request) }
     let client = request.client
-    let applyPresence = { [presence] in presence.apply(parameters.presence, client) }
+    let applyPresence = { [presence] in presence.apply(access.presence, client) }
     func begin(mayCompress: Bool) {
       if mayCompress {
         CatchUpStream(request, stream.session, becameLive: applyPresence).begin()
       } else {
         stream.session.begin(request)
       }
-      for filter in parameters.skipped { stream.session.send(.refused(filter), client) }
+      for filter in access.skipped { stream.session.send(.refused(filter), client) }
       if !mayCompress { applyPresence() }
     }
     func wantsCompression(from start: ReadQuery.Start) -> Bool {
@@ -144,12 +148,13 @@ final class Events {
       client.setTimer(after: client.context.settings.heartbeat)
       return stream.session.handle(.caughtUp, client)
     }
-    if let filters = parameters.addedFilters {
-      let adding = AddingStream(filters: filters, stream: stream, client: client, query: query)
-      try adding.check()
+    if let filters = addedFilters {
+      let join = Join(filters, JoiningStream(filters: filters, stream: stream, client: client, query: query))
+      try client.checkShapes(of: query.filters)
+      try join.check()
       let keptStart = filters.kept?.start ?? .latest
       begin(mayCompress: wantsCompression(from: keptStart == .latest ? filters.added.start : keptStart))
-      return adding.begin()
+      return join.begin()
     }
     try client.subscribe(to: query, as: stream.formats.live.skipping(query.start.seen), advancing: cursor)
     // A consumer would get its unacknowledged messages again when it reconnects.
@@ -157,14 +162,14 @@ final class Events {
     let starting = StartingStream(request) { begin(mayCompress: mayCompress) }
     let mayBeClosed = !query.filters.contains(where: \.hasWildcard)
     // A response without a body could not name the refused filters.
-    if mayBeClosed, parameters.skipped.isEmpty { starting.wait() } else { starting.begin() }
+    if mayBeClosed, access.skipped.isEmpty { starting.wait() } else { starting.begin() }
   }
 }
 
 /// One kind of streaming response.
 struct EventStream {
   private(set) var session: EventStreamProtocol
-  /// The last two are for `AddingStream`. They differ from the first only in the IDs of server-sent events.
+  /// The last two are for `JoiningStream`. They differ from the first only in the IDs of server-sent events.
   private(set) var formats: (live: EventFormat, beforeJoin: EventFormat, start: EventFormat)
 
   fileprivate func sending(_ notices: OptionalNotices) -> EventStream {

@@ -17,131 +17,68 @@ final class Polls {
   private let consumers: ConsumerService
   private let presence: PresenceService
   fileprivate let transport: Transport
-  private let format: EventFormat
+  private let plainFormat: EventFormat
 
   init(_ registry: Registry) {
     consumers = registry.service()
     presence = registry.service()
     transport = registry.transport("longpoll")
-    format = registry.addFormat(PollEventEncoder(registry.edge.renderer), of: transport)
+    plainFormat = registry.addFormat(PollEventEncoder(registry.edge.renderer), of: transport)
   }
 
-  func start(_ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ request: Request)
-    throws(Problem)
-  {
+  func start(
+    _ query: ReadQuery, _ cursor: StoredCursor?, _ parameters: ReadParameters, _ access: ReadAccess, _ request: Request
+  ) throws(Problem) {
     let client = request.client
-    let wait = TimeSpan.seconds(parameters.addedFilters == nil ? parameters.waitSeconds ?? 0 : 0)
+    let wait = TimeSpan.seconds(parameters.waitSeconds ?? 0)
     let poll = PendingPoll(
       request, self, advancing: cursor, waits: wait > .zero,
-      sharedFilters: Self.isShareable(parameters, request) ? query.filters : nil)
+      sharedFilters: Self.isShareable(query, parameters, access, request) ? query.filters : nil)
     poll.seen = query.start.seen
     poll.wantsLive = parameters.notices.contains(.live)
-    if !parameters.skipped.isEmpty { poll.skipped = parameters.skipped }
-    var format = format
-    format.followsValues = parameters.notices.contains(.stale)
-    if let filters = parameters.addedFilters {
-      try add(filters, as: format, limit: parameters.limit, poll)
-    } else {
-      var wanted = PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait)
-      wanted.includesAllLastMessages = parameters.wantsAllLastMessages
-      try client.context.polling.start(wanted, for: client, then: { poll.finish($0) })
-    }
+    if !access.skipped.isEmpty { poll.skipped = access.skipped }
+    var wanted = PollRequest(
+      query, as: format(for: parameters).skipping(query.start.seen), limit: parameters.limit, wait: wait)
+    // A poll gets all the messages of `last` in one response, unless it sets a `limit` of its own.
+    if case .last = query.start { wanted.includesAllLastMessages = parameters.chosenLimit == nil }
+    try client.context.polling.start(wanted, for: client, then: { poll.finish($0) })
     if poll.waits { client.speak(poll) }
-    presence.apply(parameters.presence, client)
+    presence.apply(access.presence, client)
   }
 
-  // MARK: Added filters
-
-  /// The response has the start of the added filters as soon as the kept ones have caught up in it.
-  private func add(_ filters: AddedFilters, as format: EventFormat, limit: Int, _ poll: PendingPoll) throws(Problem) {
-    if let join = filters.earlierJoin { return try collectStart(of: filters, upTo: join, after: nil, format, poll) }
-    func findJoin(after kept: PollResult?) {
-      let found = step(of: poll) { [self] (join: Cursor) throws(Problem) in
-        try collectStart(of: filters, upTo: join, after: kept, format, poll)
-      }
-      filters.findJoin(after: kept?.positions ?? [], for: poll.request.client, then: found)
-    }
-    guard let query = filters.kept else { return findJoin(after: nil) }
-    let wanted = PollRequest(query, as: format.skipping(query.start.seen), limit: limit, wait: .zero)
-    try poll.request.edge.polling.start(wanted, for: poll.request.client) { result in
-      if case .success(let kept) = result, kept.hasCaughtUp { return findJoin(after: kept) }
-      poll.isBeforeJoin = true
-      poll.finish(result)
-    }
-  }
-
-  private func collectStart(
-    of filters: AddedFilters, upTo join: Cursor, after kept: PollResult?, _ format: EventFormat, _ poll: PendingPoll
-  ) throws(Problem) {
-    guard !filters.startsWithNewMessages else { return respond(with: kept, nil, of: filters, join, poll) }
-    let edge = poll.request.edge
-    var wanted = PollRequest(filters.start(upTo: join, edge), as: format, limit: .max, wait: .zero)
-    if case .last = filters.added.start { wanted.includesAllLastMessages = true }
-    let collected = step(of: poll) { [self] (start: PollResult) in respond(with: kept, start, of: filters, join, poll) }
-    try edge.polling.start(wanted, for: poll.request.client) { collected($0.mapError { Problem($0) }) }
-  }
-
-  /// Like `Request.onSuccess`, but a problem also ends the poll's presence.
-  private func step<Value>(of poll: PendingPoll, _ then: @escaping (Value) throws(Problem) -> Void)
-    -> (Result<Value, Problem>) -> Void
+  /// A poll that adds filters never waits for a message.
+  func join(_ filters: AddedFilters, _ parameters: ReadParameters, _ access: ReadAccess, _ request: Request)
+    throws(Problem)
   {
-    { [presence] result in
-      do throws(Problem) { try then(try result.get()) } catch {
-        presence.clientEnded(poll.request.client)
-        poll.request.respond(error)
-      }
-    }
+    let poll = JoiningPoll(
+      request, filters, as: format(for: parameters), limit: parameters.limit, skipped: access.skipped, presence)
+    let join = Join(filters, poll)
+    try join.check()
+    presence.apply(access.presence, request.client)
+    join.begin()
   }
 
-  private func respond(
-    with kept: PollResult?, _ start: PollResult?, of filters: AddedFilters, _ join: Cursor, _ poll: PendingPoll
-  ) {
-    let request = poll.request
-    presence.clientEnded(request.client)
-    var cursor = join
-    cursor.seen = poll.seen
-    let rest = start?.valuesPosition.map { Cursor.valuesNote + $0.description }
-    let gap =
-      start?.gap ?? (rest == nil ? start.flatMap { filters.gap(from: $0.positions, to: join, request.edge) } : nil)
-    let none = ByteBuffer()
-    let body = Bytes.object { json in
-      if let kept { json.member(events: kept.events.bytes) } else { json.member(events: none.bytes) }
-      json.member("cursor", cursor.description + (rest ?? ""))
-      request.edge.renderer.addOrigins(of: join.positions, to: &json)
-      if let gap = kept?.gap { json.object("gap") { $0.members(of: gap) } }
-      json.member(skipped: poll.skipped ?? [])
-      json.object("start") { json in
-        json.array("topics", of: filters.added.filters.map(\.description))
-        if let start { json.member(events: start.events.bytes) } else { json.member(events: none.bytes) }
-        if let gap { json.object("gap") { $0.members(of: gap) } }
-      }
-      if rest == nil { json.member("started", true) }
-    }
-    let isBehind = kept?.isBehind == true || start?.isBehind == true
-    let fields: (inout ByteBuffer) -> Void = { $0.appendBehindField(if: isBehind) }
-    if request.wantsCompression(ofBytes: body.count) {
-      request.respond(compressing: body, caching: { .never }, fields: fields)
-    } else {
-      request.respond(.ok, body, fields: fields)
-    }
+  private func format(for parameters: ReadParameters) -> EventFormat {
+    var format = plainFormat
+    format.followsValues = parameters.notices.contains(.stale)
+    return format
   }
 
   // MARK: Responses
 
   /// Whether a cache can answer the request in place of the node: its URL alone says where to start, and it changes
   /// nothing.
-  private static func isShareable(_ parameters: ReadParameters, _ request: Request) -> Bool {
+  private static func isShareable(
+    _ query: ReadQuery, _ parameters: ReadParameters, _ access: ReadAccess, _ request: Request
+  ) -> Bool {
     guard request.head.method == .get || request.head.method == .head, !request.head.fields.contains(.lastEventID),
       parameters.consumer == nil, parameters.presence.isEmpty, !parameters.hasAddedFilters,
-      parameters.skipped.isEmpty
+      access.skipped.isEmpty
     else { return false }
     // A long-poll can end with the cursor that it began with. If its client then repeated the URL, the cache would
     // repeat the response at once, until it expires.
     guard (parameters.waitSeconds ?? 0) == 0 || parameters.hasRound else { return false }
-    switch parameters.start {
-    case .cursor, .earliest: return true
-    case .latest, .time, .last, .current, .remainingValues: return false
-    }
+    return query.start == .earliest || query.start.isAfterCursor
   }
 
   fileprivate func finish(_ poll: PendingPoll, _ result: Result<PollResult, ShardError>) {
@@ -162,8 +99,9 @@ final class Polls {
   ) {
     guard let stored, stored.acknowledgesAutomatically else { return then() }
     let edge = request.edge
-    var cursor = Cursor(cluster: edge.settings.cluster, positions: edge.shardMap.cursorPositions(result.positions))
-    cursor.known = result.known
+    var cursor = Cursor(
+      cluster: edge.settings.cluster, positions: edge.shardMap.cursorPositions(result.progress.positions))
+    cursor.known = result.progress.known
     let waits = result.count > 0 || result.gap != nil
     consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client)
     { answer in
@@ -223,27 +161,21 @@ final class Polls {
   private static func render(_ result: PollResult, _ poll: PendingPoll, _ renderer: EventRenderer) -> (
     cursor: Bytes, body: SharedBody
   ) {
-    var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
-    if let position = result.valuesPosition {
-      cursor = Bytes(cursor.text + Cursor.valuesNote + position.description)
-    } else {
-      var notes = Cursor(cluster: .blank)
-      notes.setKnown(result.known, for: poll.cursor == nil ? result.filters : nil)
-      notes.seen = result.hasSelectionEnded ? nil : poll.seen
-      var longer = ByteBuffer()
-      longer.append(cursor)
-      notes.writeNotes(into: &longer)
-      if poll.isBeforeJoin { longer.append(AddedFilters.cursorNote) }
-      cursor = longer.freeze()
-    }
+    var text = ByteBuffer()
+    text.append(renderer.text(of: result.progress.positions, namingAll: !result.isLive))
+    var notes = Cursor(cluster: .blank)
+    notes.setKnown(result.progress.known, for: poll.cursor == nil ? result.filters : nil)
+    notes.seen = result.hasSelectionEnded ? nil : poll.seen
+    ClientCursor(notes, lastValue: result.progress.lastValue).writeNotes(into: &text)
+    let cursor = text.freeze()
     var body = ByteBuffer(capacity: result.events.count + cursor.count + 256)
     body.appendObject { json in
       json.member(events: result.events.bytes)
       json.member("cursor", text: cursor)
-      renderer.addOrigins(of: result.positions, to: &json)
+      renderer.addOrigins(of: result.progress.positions, to: &json)
       if let gap = result.gap { json.object("gap") { $0.members(of: gap) } }
       json.member(skipped: poll.skipped ?? [])
-      if poll.wantsLive, result.hasCaughtUp { json.member("live", true) }
+      if poll.wantsLive, result.progress.hasCaughtUp { json.member("live", true) }
       if result.hasEnded { json.member("closed", true) }
     }
     return (cursor, SharedBody(body.freeze()))
@@ -262,8 +194,6 @@ private final class PendingPoll: RequestProtocol {
   var skipped: [SkippedFilter]?
   let waits: Bool
   var wantsLive = false
-  /// Whether the client adds filters, and its kept ones are still behind.
-  var isBeforeJoin = false
   var seen: DatabaseSnapshot?
 
   init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool, sharedFilters: [Filter]?) {

@@ -31,14 +31,14 @@ struct Removals {
     authority.readMessage(at: position, of: topic, for: client) { result in
       let shard = request.edge.shard(of: topic.bytes)
       guard case .failure(let problem) = result, problem.kind == .notFound,
-        request.edge.shardMap.holds(position, in: shard)
+        position.checked(in: shard, of: request.edge.shardMap) != nil
       else { return proceed(result.map { record in record.withRecord { ErasureAnswer(removing: $0) } }) }
       let question = FeatureRequest(ErasureRequest.message(topic, position.offset), .forClient)
       client.ask(shard, .feature(question), then: proceed)
     }
   }
 
-  private func follow(_ answer: ErasureAnswer, at position: Position, on topic: Bytes, _ request: Request)
+  private func follow(_ answer: ErasureAnswer, at position: ClientPosition, on topic: Bytes, _ request: Request)
     throws(Problem)
   {
     switch answer {
@@ -70,7 +70,7 @@ struct Removals {
     return given
   }
 
-  private func write(_ removal: MessageRemoval, at position: Position, on topic: Bytes, _ request: Request)
+  private func write(_ removal: MessageRemoval, at position: ClientPosition, on topic: Bytes, _ request: Request)
     throws(Problem)
   {
     let client = request.client
@@ -107,8 +107,8 @@ struct Removals {
 
 extension Request {
   /// Reads how a client has named one message.
-  func message(topic: String?, position: String?) throws(Problem) -> (Topic, Position) {
-    guard let topic, let position = position.flatMap({ try? Position(parsing: $0[...]) }) else {
+  func message(topic: String?, position: String?) throws(Problem) -> (Topic, ClientPosition) {
+    guard let topic, let position = position.flatMap({ ClientPosition($0) }) else {
       throw Problem(.badRequest, "Name the message with the 'topic' and the 'position' of its event, such as 0.17.")
     }
     do { return (try Topic(topic), position) } catch { throw Problem(.badRequest, "Invalid topic: \(error).") }

@@ -111,13 +111,15 @@ final class TopicReads {
     var parameters = ReadParameters()
     try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     try request.edge.grants.present(parameters.grants, for: request.client)
-    try parameters.resolveStart(lastEventID: nil, now: request.edge.wallTime)
+    let plan = try ReadPlan(parameters, filters: parameters.filters, now: request.edge.wallTime)
     try request.client.requireAccess(to: parameters.filters)
     let cluster = request.edge.settings.cluster
     let shardMap = request.edge.shardMap
     let shards = shardMap.shards(of: parameters.filters)
     var start = shards.first.map { Position($0, .zero) }
-    if case .cursor(let cursor) = parameters.start { start = cursor.cluster == cluster ? cursor.positions.first : nil }
+    if let cursor = plan.query.start.clientCursor {
+      start = cursor.cluster == cluster ? cursor.checked(against: shardMap)?.positions.first : nil
+    }
     // A shard that has split may have none of these topics left.
     guard let start, shards.contains(where: { shardMap.ancestry(of: $0).contains(start.shard) }) else {
       throw Problem(
@@ -171,12 +173,12 @@ final class TopicReads {
       }
       return request.client.awaitShard(awaited, then: again)
     }
-    if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
+    if let before = parameters.before, before.checked(in: shard, of: edge.shardMap) == nil {
       throw Problem(
         .badRequest,
         "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")
     }
-    if let ownCursor { try edge.check(.cursor(ownCursor)) }
+    if let ownCursor { try edge.check(.resume(ownCursor)) }
     // With the cursor of another cluster, a subscription delivers all messages.
     let lastOffset = upTo.map { _ in ownCursor.map { edge.shardMap.offset(of: shard, in: $0) } ?? .zero }
     let end = parameters.before?.offset ?? lastOffset.map { min($0, Offset(.max - 1)).next }

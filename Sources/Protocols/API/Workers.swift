@@ -126,7 +126,7 @@ final class Workers {
 
   func reset(_ request: Request) throws(Problem) {
     let (name, parameters) = try group(of: request, accepting: ["topic", "owner", "since"])
-    try parameters.findReset(of: [name.filter], request) { [self] in
+    try parameters.start.findReset(of: [name.filter], request) { [self] in
       groups.reset(name, to: $0, request.client, then: confirm("reset", name, request))
     }
   }

@@ -40,7 +40,9 @@ private struct DeadLetterRoutes {
       case .webhook(let name):
         let original = copy.withRecord { failure.original(from: $0, data: data) }
         request.send(.show(name: name)) { webhook throws(Problem) in
-          try webhooks.post(original, at: failure.position, to: webhook) { result in
+          let position = request.edge.shardMap.position(
+            request.edge.shard(of: failure.topic.bytes), failure.position.offset)
+          try webhooks.post(original, at: position, to: webhook) { result in
             sent(result.mapError { Problem(.conflict, "The message stays in the dead-letter queue. \($0.detail)") })
           }
         }
@@ -83,7 +85,7 @@ private struct DeadLetterRoutes {
     throws(Problem)
   {
     try request.requireNoParameters()
-    guard let position = try? Position(parsing: request.nameAsText()[...]) else {
+    guard let position = ClientPosition(try request.nameAsText()) else {
       throw Problem(.badRequest, "Name a dead letter by its position in \(Failure.topic), such as 0.17.")
     }
     let found = request.onSuccess { (copy: Bytes) throws(Problem) in

@@ -39,7 +39,7 @@ enum RefusalRoutes {
         json.endList(next: next, missing: answers.missing)
       })
     }
-    request.edge.node.ask(
+    request.askNodes(
       RefusalQuestion(search: query.search, reason: reason, before: before, limit: query.limit), then: respond)
   }
 }

@@ -113,8 +113,7 @@ public enum RequestValueParser {
     var text = Substring(text)
     if text.hasPrefix("\""), text.hasSuffix("\""), text.utf8.count >= 2 { text = text.dropFirst().dropLast() }
     if text.hasPrefix("v1~") {
-      guard let cursor = try? Cursor(parsing: String(text)), cursor.positions.count == 1 else { return nil }
-      return cursor.positions[0].offset
+      return (try? ClientCursor(parsingAfterValues: String(text)))?.onlyOffset
     }
     if let dot = text.firstIndex(of: ".") {
       guard UInt16(text[..<dot]) != nil else { return nil }

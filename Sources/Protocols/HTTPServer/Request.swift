@@ -30,6 +30,14 @@ public final class Request {
   public var http: HTTPService { session.http }
   public var edge: EdgeContext { session.edge }
 
+  /// Asks all event loops of all nodes, or of the nodes with these names, within the share of the client's account.
+  public func askNodes<Question: ClusterQuestion>(
+    _ question: Question, of nodes: Set<String>? = nil,
+    then: @escaping (Result<ClusterAnswers<Question.Answer>, Problem>) -> Void
+  ) {
+    edge.node.ask(question, of: nodes, for: client.account.id, then: then)
+  }
+
   // MARK: The head
 
   /// The head is valid until the response, or for a route that `isPipelined` until it returns.

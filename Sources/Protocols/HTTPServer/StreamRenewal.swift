@@ -58,7 +58,7 @@ public struct StreamRenewal: ClusterQuestion {
       token = sent
     }
     let renewal = Self(stream: stream.description, user: user(of: request.client), token: token, grants: grants)
-    request.edge.node.ask(renewal, of: [stream.node]) { then($0.flatMap(outcome)) }
+    request.askNodes(renewal, of: [stream.node]) { then($0.flatMap(outcome)) }
   }
 
   private static func outcome(of answers: ClusterAnswers<Answer>) -> Result<Void, Problem> {
@@ -77,16 +77,23 @@ public struct StreamRenewal: ClusterQuestion {
   }
 
   /// Runs on each event loop of the stream's node. `isAlive` is called if this one serves the stream.
-  public func apply(on edge: EdgeContext, isAlive: (Client) -> Void) -> Answer {
+  public func apply(on edge: EdgeContext, isAlive: (Client) -> Void, reply: @escaping (Answer) -> Void) {
     guard let client = StreamID(stream).flatMap(edge.renewals.client), Self.user(of: client) == user else {
-      return .unknownStream
+      return reply(.unknownStream)
     }
     isAlive(client)
     // The grants come first, because the new token can rely on them for topics that the old token has allowed.
-    defer { if !token.isEmpty { edge.renewals.replaceToken(of: client, by: token) } }
-    do { try edge.grants.present(grants, for: client) } catch {
-      return error.isAboutAccess ? .grantRefused(error.detail) : .grantUnchecked(error.detail)
+    let finish = { [unowned client] (check: GrantCheck) in
+      if !token.isEmpty { edge.renewals.replaceToken(of: client, by: token) }
+      guard let problem = check.problem else { return reply(.renewed) }
+      reply(problem.isAboutAccess ? .grantRefused(problem.detail) : .grantUnchecked(problem.detail))
     }
-    return .renewed
+    guard !grants.isEmpty else { return finish(GrantCheck()) }
+    // A question arrives outside the turns of the clients. The stream belongs to the same user as the request, so the
+    // signatures are checked in the stream's turn.
+    let bytes = grants.reduce(token.count) { $0 + $1.count }
+    client.runInTurn(holding: bytes) { [unowned client] in
+      if let check = edge.grants.presentInTurns(grants, for: client, heldBytes: bytes, later: finish) { finish(check) }
+    }
   }
 }

@@ -14,9 +14,9 @@ extension MQTTService {
   }
 
   /// Returns the cursor that an MQTT 5.0 client sent as a user property. It can come from a client of any transport.
-  func startCursor(of request: MQTTSubscribeRequest) -> Result<Cursor?, TextParseError> {
+  func startCursor(of request: MQTTSubscribeRequest) -> Result<ClientCursor?, TextParseError> {
     guard let text = request.properties.userProperty(MQTTRecordProperties.cursorName) else { return .success(nil) }
-    do { return .success(try Cursor(parsing: text.text).startOfAnyFilters) } catch {
+    do { return .success(try ClientCursor(parsingAfterValues: text.text).startOfAnyFilters) } catch {
       return .failure(TextParseError("tidings-cursor is not a valid cursor."))
     }
   }
@@ -33,7 +33,7 @@ extension MQTTSession: Subscriber {
   /// it.
   func subscribe(_ request: MQTTSubscribeRequest, _ client: Client) {
     // The first two checks refuse the request before anything changes, so existing subscriptions continue.
-    let start: (cursor: Cursor?, wantsPositions: Bool)
+    let start: (cursor: ClientCursor?, wantsPositions: Bool)
     switch mqtt.startCursor(of: request).flatMap({ cursor in mqtt.wantsPositions(request).map { (cursor, $0) } }) {
     case .success(let found): start = found
     case .failure(let text):
@@ -87,7 +87,8 @@ extension MQTTSession: Subscriber {
 
   /// Accepts or refuses one filter, and returns its code for the SUBACK.
   private func add(
-    _ subscription: MQTTSubscription, of request: MQTTSubscribeRequest, start: (cursor: Cursor?, wantsPositions: Bool),
+    _ subscription: MQTTSubscription, of request: MQTTSubscribeRequest,
+    start: (cursor: ClientCursor?, wantsPositions: Bool),
     to added: inout Additions, _ client: Client
   ) -> MQTTReasonCode {
     if let share = mqtt.groups.joinGroup(self, subscription, request.identifier, client) {
@@ -105,7 +106,7 @@ extension MQTTSession: Subscriber {
       if let refusal = refusal(ofSysFilter: filter, client) { return refusal }
       added.sysFilters = (added.sysFilters ?? []) + (wantsValues ? [filter] : [])
     } else if let refusal = client.subscriptions.refusal(
-      adding: filter, from: start.cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &added.reads)
+      adding: filter, from: start.cursor.map { .resume($0) } ?? (wantsValues ? .current : .latest), to: &added.reads)
     {
       return refusal
     }

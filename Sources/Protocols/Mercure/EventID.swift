@@ -35,9 +35,9 @@ enum EventID {
   }
 
   /// Nil for any other ID.
-  static func cursor(in id: Bytes) -> Cursor? {
+  static func cursor(in id: Bytes) -> ClientCursor? {
     guard id.bytes.has(cursorMark, at: 0) else { return nil }
-    return try? Cursor(parsing: id.slice(cursorMark.count..<id.count).text)
+    return try? ClientCursor(parsingAfterValues: id.slice(cursorMark.count..<id.count).text)
   }
 
   /// A UUID of version 4 (RFC 9562).

@@ -33,7 +33,7 @@ struct Resumption {
     if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }
   }
 
-  private func offset(in cursor: Cursor) -> Result<Offset?, Problem> {
+  private func offset(in cursor: ClientCursor) -> Result<Offset?, Problem> {
     let map = client.context.shardMap
     guard !map.isOlder(than: cursor) else { return .failure(Problem(.split)) }
     return .success(map.offset(of: topics.shard(in: map), in: cursor))

@@ -103,7 +103,9 @@ struct Subscribing {
     stream.begin(request, lastEventID: isComplete ? lastEventID : EventID.earliest)
     // Send an initial ID, so that a page misses nothing if it is disconnected before its first update. Only browsers
     // get it, because some libraries would report it as an empty update.
-    if request.isFromBrowser, lastEventID == nil, case .cursor(let cursor) = start {
+    if request.isFromBrowser, lastEventID == nil,
+      let cursor = start.clientCursor?.checked(against: request.edge.shardMap)
+    {
       let position = caller.hub.topics.position(offset(in: cursor), in: request.edge.shardMap)
       stream.send(id: EventID.of(position, in: cursor.cluster), to: request.client)
     }

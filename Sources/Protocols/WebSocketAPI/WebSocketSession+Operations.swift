@@ -166,7 +166,7 @@ extension WebSocketSession {
     }
     if name == nil, let worker = worker(id) { return acknowledge(position, of: worker, id, reference, client) }
     if let position { cursor = "v1~\(edge.settings.cluster)~\(position)" }
-    let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }.flatMap(service.consumers.storable)
+    let parsedCursor = cursor.flatMap { try? ClientCursor(parsingAfterValues: $0) }.flatMap(service.consumers.storable)
     let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(
       \.storedCursor?.name)
     // A consumer is stored with its owner's prefix, and the client sends the bare name. A new token can change the owner

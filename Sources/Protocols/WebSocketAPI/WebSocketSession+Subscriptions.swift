@@ -43,7 +43,7 @@ extension WebSocketSession: Subscriber {
       }
       do { try parameters.apply(name, value) } catch { return .failure(error) }
     }
-    do { try parameters.requireValidFilters() } catch { return .failure(error) }
+    do { try parameters.validate() } catch { return .failure(error) }
     return .success(parameters)
   }
 
@@ -71,24 +71,24 @@ extension WebSocketSession: Subscriber {
     guard let id, !id.isEmpty else {
       return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses."))
     }
-    subscribe(with: parameters, id, receivedAt: time, client)
+    let grants = ReadAccess.presentGrants(of: parameters, for: client) { [self] grants in
+      isFindingStart = false
+      guard client.session === self else { return }
+      subscribe(with: parameters, grants, id, receivedAt: time, client)
+      runDeferred(client)
+    }
+    guard let grants else { return isFindingStart = true }
+    subscribe(with: parameters, grants, id, receivedAt: time, client)
   }
 
-  private func subscribe(with parameters: ReadParameters, _ id: Bytes, receivedAt time: WallTime, _ client: Client) {
+  private func subscribe(
+    with parameters: ReadParameters, _ grants: GrantCheck, _ id: Bytes, receivedAt time: WallTime, _ client: Client
+  ) {
     func refuse(_ problem: Problem) {
       sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id)
     }
-    var parameters = parameters
-    guard parameters.presentGrants(of: client) else {
-      isFindingStart = true
-      return parameters.waitForTurn(of: client) { [self] waited in
-        isFindingStart = false
-        guard client.session === self else { return }
-        subscribe(with: waited, id, receivedAt: time, client)
-        runDeferred(client)
-      }
-    }
-    do { try parameters.admit(client) } catch {
+    let access: ReadAccess
+    do { access = try ReadAccess(parameters, grants, client) } catch {
       return sendError(client, error.skippedFilters.isEmpty ? .init(ofGrant: error) : .init(skippingAll: error), id: id)
     }
     guard worker(id) == nil else { return sendError(client, .idInUse, id: id) }
@@ -100,10 +100,11 @@ extension WebSocketSession: Subscriber {
         return join(options, id, client)
       }
     } catch { return refuse(error) }
-    do { try parameters.resolveStart(lastEventID: nil, now: time) } catch { return refuse(error) }
-    if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
-    for filter in parameters.skipped { send("refused", id: id, client) { $0.members(of: filter) } }
-    subscribe(to: parameters.query, id, parameters.notices, advancing: nil, client)
+    let query: ReadQuery
+    do { query = try ReadPlan(parameters, filters: access.filters, now: time).query } catch { return refuse(error) }
+    if let consumer = parameters.consumer { return subscribe(as: consumer, to: query, parameters, id, client) }
+    for filter in access.skipped { send("refused", id: id, client) { $0.members(of: filter) } }
+    subscribe(to: query, id, parameters.notices, advancing: nil, client)
   }
 
   private func subscribe(
@@ -132,7 +133,9 @@ extension WebSocketSession: Subscriber {
   }
 
   /// Subscribes as a durable consumer, from its cursor. The other subscriptions continue while it is looked up.
-  private func subscribe(as consumer: String, _ parameters: ReadParameters, _ id: Bytes, _ client: Client) {
+  private func subscribe(
+    as consumer: String, to query: ReadQuery, _ parameters: ReadParameters, _ id: Bytes, _ client: Client
+  ) {
     let subscriptions = client.subscriptions
     // No consumer is created for a subscription that is refused.
     do { try subscriptions.check(parameters.filters, as: id.text, hasStoredCursor: true) } catch {
@@ -144,7 +147,7 @@ extension WebSocketSession: Subscriber {
         id: id)
     }
     isFindingStart = true
-    service.consumers.open(consumer, parameters.query, client) { [self] result in
+    service.consumers.open(consumer, query, client) { [self] result in
       isFindingStart = false
       switch result {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)

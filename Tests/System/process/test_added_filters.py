@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import contextlib
+import http.client
 import itertools
 import json
 import random
@@ -11,7 +12,8 @@ import urllib.parse
 import pytest
 
 from harness import downloads
-from harness.node import Node
+from harness.cluster import Cluster
+from harness.node import Node, until
 from harness.splitting import split
 from harness.sse import LINES, HTTPStream, SSEStream, UnpackingStream
 from harness.websocket import WebSocket
@@ -32,6 +34,8 @@ class Addition:
 
     def __init__(self):
         self.missed, self.start, self.cursor = [], [], None
+        # For each checkpoint, the number of events in the start before it, and its cursor.
+        self.checkpoints = []
 
 
 def add_by_stream(node, transport, **body):
@@ -52,6 +56,8 @@ def add_by_stream(node, transport, **body):
                 name, event = name.removeprefix("tidings."), json.loads(data)
             if name == "starting":
                 part = result.start
+            elif name == "checkpoint":
+                result.checkpoints.append((len(result.start), event["addedCursor"]))
             elif name == "started":
                 result.cursor = event["cursor"]
             else:
@@ -183,21 +189,107 @@ def test_a_start_meets_the_live_messages_of_a_busy_room(node, transport):
         assert (numbers, len(result.start) <= 4) == (list(range(numbers[0], count)), True)
 
 
-@pytest.mark.parametrize("transport", TRANSPORTS)
-def test_a_room_that_was_set_aside_continues_or_gets_a_gap(node, transport):
-    room = f"aside/{transport}"
-    stopped = node.publish(room, "seen")["cursor"]
-    node.publish(room, "missed")
-    cursor = node.publish("hall", "seen")["cursor"]
-    result = add(node, transport, kept=["hall"], added=[room], addedCursor=stopped, cursor=cursor)
-    assert texts(result.start) == {room: ["missed"]}
+def publish_megabytes(node, rooms):
+    """Publishes 3 MB, and returns each room's numbers."""
+    messages = [{"topic": rooms[n % len(rooms)], "data": f"{n} {'x' * 10_000}"} for n in range(300)]
+    downloads.publish(node, messages, 30)
+    return numbers_in(messages)
 
-    for _ in range(3):
-        node.publish(room, "x" * 600_000)
-    result = add(node, transport, kept=["hall"], added=[room], addedCursor=stopped, cursor=cursor)
-    gaps = [(event["reason"], event["topics"]) for event in result.start if event.get("type") == "gap"]
-    assert gaps == [("truncated", [room])]
-    assert poll(node, 100, topic=["hall", room], cursor=result.cursor)[0] == []
+
+def numbers_in(events):
+    return {topic: [text.split()[0] for text in own] for topic, own in texts(events).items()}
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_rooms_that_were_set_aside_get_all_that_they_missed(node, transport):
+    rooms = [f"aside/{transport}/{number}" for number in range(5)]
+    stopped = poll(node, 1, topic=rooms)[1]
+    missed = publish_megabytes(node, rooms)
+    cursor = node.publish("hall", "seen")["cursor"]
+    result = add(node, transport, kept=["hall"], added=rooms, addedCursor=stopped, cursor=cursor)
+    assert numbers_in(result.start) == missed
+    assert poll(node, 100, topic=["hall", *rooms], cursor=result.cursor)[0] == []
+
+    assert len(result.checkpoints) == (0 if transport == "poll" else 2)
+    for count, checkpoint in result.checkpoints:
+        rest = add(node, transport, kept=["hall"], added=rooms, addedCursor=checkpoint, cursor=cursor)
+        assert numbers_in(result.start[:count] + rest.start) == missed
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+@pytest.mark.parametrize("is_set_aside", [False, True])
+def test_values_that_are_still_arriving_are_finished(node, transport, is_set_aside):
+    prefix = f"devices/{transport}/{is_set_aside}"
+    topics = [f"{prefix}/{number}" for number in range(3_000)]
+    downloads.publish(node, [{"topic": topic, "data": "x" * 500, "retain": True} for topic in topics], 500)
+    first, cursor = poll(node, 1000, topic=f"{prefix}/+", retained="true")
+    assert len(first) < len(topics)
+    if is_set_aside:
+        rest = add(node, transport, kept=["hall"], added=[f"{prefix}/+"], addedCursor=cursor).start
+    else:
+        rest = add(node, transport, kept=[f"{prefix}/+"], added=["hall"], cursor=cursor).missed
+    assert sorted(event["topic"] for event in first + rest) == sorted(topics)
+
+
+def test_a_cursor_with_shards_that_never_existed():
+    """With any note, and in any parameter, it gets a gap or an error"""
+    with Node() as node:
+        node.publish("news/x", "value", method="PUT")
+        split(node, to=2)
+        own = node.json("/v1/cluster")["cluster"]["id"]
+        notes = ["", "~values:0.0", "~values:9.1", "~known:9.5", "~adding:1", "~adding:1~added:0:9.0~addedvalues:9.0"]
+        forms = [
+            "added=news/x&retained=true&cursor=",
+            "topic=a&added=a&cursor=",
+            "added=news/x&addedCursor=",
+            "cursor=",
+        ]
+        for cluster, position, note, form in itertools.product([own, "0" * 12], ["9.0", "9.7", "0.999"], notes, forms):
+            target = f"/v1/events?topic=news/x&{form}v1~{cluster}~{position}{note}"
+            assert node.get(target)[0] == (
+                503 if (cluster, position) == (own, "9.7") and "retained" not in form else 200
+            ), target
+
+
+@pytest.mark.slow
+def test_joins_have_no_hole_while_one_broker_returns_and_another_dies():
+    """Without a leader, each read of a join can reach another broker, and the one that has returned is behind"""
+    stop, stored = threading.Event(), 0
+
+    def patiently(action):
+        def attempt():
+            with contextlib.suppress(OSError, AssertionError, EOFError, http.client.HTTPException):
+                return [action()]
+
+        return until(attempt, 60, "the cluster to answer")[0]
+
+    def publish():
+        nonlocal stored
+        while not stop.is_set():
+            patiently(lambda: edge.publish("room", str(stored), {"Idempotency-Key": str(stored)}))
+            stored += 1
+
+    def join(transport):
+        result = patiently(lambda: add(edge, transport, kept=["hall"], added=["room"], last=5, cursor=cursor))
+        later = patiently(lambda: edge.json(f"/v1/events?topic=room&limit=1&wait=20&cursor={result.cursor}"))
+        assert [event for event in result.start if event.get("type") == "gap"] == [] and "gap" not in later
+        numbers = [int(event["data"]) for event in result.start + later["events"]]
+        assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
+
+    with Cluster(edges=1) as cluster, concurrent.futures.ThreadPoolExecutor(25) as pool:
+        (edge,) = cluster.edges
+        cursor = edge.publish("hall", "seen")["cursor"]
+        publisher = pool.submit(publish)
+        try:
+            cluster.brokers[0].kill()
+            for turn in range(12):
+                until(lambda goal=stored + 60: stored >= goal, 60, "messages that the dead broker lacks")
+                cluster.brokers[turn % 3].start(wait=False)
+                cluster.brokers[(turn + 1) % 3].kill()
+                list(pool.map(join, ["sse", "ndjson", "poll"] * 40))
+        finally:
+            stop.set()
+        publisher.result()
 
 
 def test_polls_bring_many_retained_messages_in_several_responses(node):

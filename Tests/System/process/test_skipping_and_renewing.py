@@ -3,6 +3,8 @@
 import contextlib
 import json
 import secrets
+import selectors
+import socket
 import time
 
 import pytest
@@ -103,6 +105,40 @@ def test_many_bad_grants_hide_no_good_one(nodes):
         assert statuses(socket.message("refused") for _ in bad) == dict.fromkeys(bad, 403)
         socket.message("subscribed")
         socket.message("unsubscribed")
+
+
+def test_many_bad_grants_hide_no_good_one_in_a_renewal(nodes):
+    old = {"topics": ["rooms/7"], "grants": [create_grant(SECRET, "ann", "rooms/7", 6)]}
+    end = time.time() + 6
+    with open_stream(nodes[0], **old) as stream:
+        grants = [create_grant(SECRET, "bob", f"bad/{number}") for number in range(99)]
+        grants.append(create_grant(SECRET, "ann", "rooms/7"))
+        assert alive(nodes[1], notice(stream)[1]["stream"], "ann", grants=grants) == 403
+        time.sleep(max(0, end + 1 - time.time()))  # The first grant expires.
+        nodes[0].publish("rooms/7", "still there", bearer("server"))
+        assert stream.kind_and_data() == ("message", "still there")
+
+
+def test_anonymous_requests_for_a_hanging_node_leave_room_for_a_user(tmp_path):
+    (tmp_path / "rules").write_text("anyone status, subscribe hall\n")
+    (tmp_path / "secret").write_bytes(SECRET)
+    options = ("--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"), "--event-loops", "1")
+    with Cluster(brokers=1, edges=2, options=options) as cluster, contextlib.ExitStack() as stack:
+        edge, hanging = cluster.edges
+        stream = stack.enter_context(open_stream(edge, bearer("ann", 50), topics=["hall"]))
+        own = notice(stream)[1]["stream"]
+        body = json.dumps({"stream": own.replace(edge.name, hanging.name)})
+        request = f"POST /v1/alive HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        crowd = [stack.enter_context(socket.create_connection(("127.0.0.1", edge.port), 30)) for _ in range(1_050)]
+        hanging.pause()
+        for connection in crowd:
+            connection.sendall(request)
+        # The first response is a refusal, so all places are taken.
+        with selectors.DefaultSelector() as selector:
+            for connection in crowd:
+                selector.register(connection, selectors.EVENT_READ)
+            assert selector.select(30)[0][0].fileobj.recv(4096).startswith(b"HTTP/1.1 503")
+        assert alive(edge, own, "ann") == 204
 
 
 def test_a_bad_grant_in_the_header_is_skipped_too(nodes):

@@ -42,11 +42,6 @@ extension ShardMap {
     return lowest.map { Position($0.key, $0.value) }.sorted { $0.shard < $1.shard }
   }
 
-  /// Whether the cursor has advanced in a shard that this map does not have yet.
-  public func isOlder(than cursor: Cursor) -> Bool {
-    cursor.positions.contains { $0.shard.index >= count && $0.offset > .zero }
-  }
-
   /// Whether the shard has appended or inherited the entry at this position.
   public func holds(_ position: Position, in shard: ShardID) -> Bool {
     position.shard == shard || self.position(shard, position.offset) == position

@@ -15,8 +15,6 @@ extension Cursor: CustomStringConvertible {
   /// A shard can appear both packed and plain, and the longest plain position, `~65535.18446744073709551615`, has 27
   /// bytes. The 48 are for the prefix and the names of the notes.
   public static let maximumLength = 48 + 3 * maximumPositions * (27 + widestPacked)
-  /// A poll that ends among the current values appends this and the position of the last value to its cursor.
-  public static let valuesNote = "~values:"
   /// Cursors with fewer positions are not packed, so that people can read them.
   private static let fewestPacked = 5
   /// The most digits for one packed position. The width must fit into one decimal digit.
@@ -35,13 +33,18 @@ extension Cursor: CustomStringConvertible {
   }
 
   /// Writes what follows the positions.
-  public func writeNotes(into buffer: inout ByteBuffer) {
+  fileprivate func writeNotes(into buffer: inout ByteBuffer) {
     if let seen { buffer.append(text: "~" + seen.text) }
     guard !known.isEmpty else { return }
-    var list = ByteBuffer()
-    Cursor.write(known, into: &list)
-    buffer.append(text: "~known:" + list.freeze().text.split(separator: "~").joined(separator: ":"))
+    buffer.append(text: "~known" + Cursor.listInNote(known))
     if let knownFilters { buffer.append(text: "~filters:" + String(knownFilters, radix: 16)) }
+  }
+
+  /// Inside a note, a colon precedes each position.
+  fileprivate static func listInNote(_ positions: [Position]) -> String {
+    var list = ByteBuffer()
+    Cursor.write(positions, into: &list)
+    return list.freeze().text.split(separator: "~").map { ":" + $0 }.joined()
   }
 
   /// Writes what follows the prefix, in the shorter form. The shards must ascend.
@@ -100,6 +103,29 @@ extension Cursor: CustomStringConvertible {
   }
 }
 
+extension ClientCursor: CustomStringConvertible {
+  /// The note of `isAdding`, for an encoder that writes a cursor with each message.
+  public static let addingNote: StaticString = "~adding:1"
+
+  public var description: String {
+    var buffer = ByteBuffer()
+    Cursor.writePrefix(cluster, into: &buffer)
+    Cursor.write(unchecked.positions, into: &buffer)
+    writeNotes(into: &buffer)
+    return buffer.freeze().text
+  }
+
+  /// Writes what follows the positions.
+  public func writeNotes(into buffer: inout ByteBuffer) {
+    unchecked.writeNotes(into: &buffer)
+    if let lastValue { buffer.append(text: "~values:\(lastValue)") }
+    if isAdding { buffer.append(Self.addingNote) }
+    guard let addedStart else { return }
+    buffer.append(text: "~added:" + String(addedStart.filters, radix: 16) + Cursor.listInNote(addedStart.positions))
+    if let lastValue = addedStart.lastValue { buffer.append(text: "~addedvalues:\(lastValue)") }
+  }
+}
+
 // MARK: Parsing
 
 /// The reason why a text is not a cursor.
@@ -122,18 +148,23 @@ extension Position {
 }
 
 extension Cursor {
-  /// Refuses a cursor that is among the current values, because the caller would skip the remaining values.
-  public init(parsing text: String) throws(CursorError) {
-    let (cursor, lastValue) = try Cursor.parse(text)
-    guard lastValue == nil else {
+  /// For a program that is a client itself, and reads a node's cursor. Protocols and features cannot call this.
+  package init(parsing text: String) throws(CursorError) { self = try ClientCursor(parsingAfterValues: text).unchecked }
+}
+
+extension ClientCursor {
+  /// Refuses a cursor that is among the current values, for a caller that would skip the remaining values.
+  public init(parsingAfterValues text: String) throws(CursorError) {
+    try self.init(parsing: text)
+    guard !isAmongValues else {
       throw CursorError(description: "this cursor is among the current values, and cannot be used here; \(hint)")
     }
-    self = cursor
   }
 
-  /// Returns the cursor, and the position of its `valuesNote` if it has one.
-  public static func parse(_ text: String) throws(CursorError) -> (cursor: Cursor, lastValue: Position?) {
-    guard text.utf8.count <= maximumLength else { throw CursorError(description: "the cursor is too long; \(hint)") }
+  public init(parsing text: String) throws(CursorError) {
+    guard text.utf8.count <= Cursor.maximumLength else {
+      throw CursorError(description: "the cursor is too long; \(hint)")
+    }
     let all = text.split(separator: "~", omittingEmptySubsequences: false)
     guard all.count >= 2, all[0] == "v1" else {
       throw CursorError(description: "this is not a cursor, or its version is unknown; \(hint)")
@@ -141,17 +172,16 @@ extension Cursor {
     guard let cluster = ClusterID(all[1]) else {
       throw CursorError(description: "the cluster in the cursor must have twelve hexadecimal digits; \(hint)")
     }
-    let parts = translatingOldNotes(in: Array(all[2...]))
+    let parts = Self.translatingOldNotes(in: Array(all[2...]))
     let first = parts.prefix { $0.utf8.first?.isDigit == true }
-    var cursor = Cursor(cluster: cluster, positions: try positions(in: first))
-    var lastValue: Position?
+    self.init(Cursor(cluster: cluster, positions: try Self.positions(in: first)))
     var appended: [ShardID: Offset] = [:]
     for part in parts[first.endIndex...] {
       if let note = Note(part) {
-        try cursor.readNote(note, lastValue: &lastValue)
+        try read(note)
       } else if part.hasPrefix("db-") {
-        cursor.seen = DatabaseSnapshot(part)
-        guard cursor.seen != nil else {
+        seen = DatabaseSnapshot(part)
+        guard seen != nil else {
           throw CursorError(description: "the part of the cursor that begins with db- is not valid; \(hint)")
         }
       } else {
@@ -159,11 +189,10 @@ extension Cursor {
         appended[position.shard] = position.offset
       }
     }
-    guard appended.count <= maximumPositions else { throw tooManyShards }
-    for (shard, offset) in appended { cursor[shard] = offset }
-    guard cursor.positions.count <= maximumPositions else { throw tooManyShards }
-    if cursor.known.isEmpty { cursor.knownFilters = nil }
-    return (cursor, lastValue)
+    guard appended.count <= Cursor.maximumPositions else { throw Self.tooManyShards }
+    for (shard, offset) in appended { unchecked[shard] = offset }
+    guard unchecked.positions.count <= Cursor.maximumPositions else { throw Self.tooManyShards }
+    if unchecked.known.isEmpty { unchecked.knownFilters = nil }
   }
 
   private static var tooManyShards: CursorError {
@@ -183,15 +212,24 @@ extension Cursor {
     }
   }
 
-  private mutating func readNote(_ note: Note, lastValue: inout Position?) throws(CursorError) {
-    switch note.name {
-    case "known": known = try Cursor.positions(in: note.value.split(separator: ":")[...])
-    case "filters":
-      knownFilters = UInt32(note.value, radix: 16)
-      guard knownFilters != nil else {
-        throw CursorError(description: "the note 'filters' in the cursor is not a hexadecimal number; \(hint)")
+  private mutating func read(_ note: Note) throws(CursorError) {
+    func checksum(_ text: Substring?) throws(CursorError) -> UInt32 {
+      guard let number = text.flatMap({ UInt32($0, radix: 16) }) else {
+        throw CursorError(description: "the note '\(note.name)' in the cursor is not a hexadecimal number; \(hint)")
       }
+      return number
+    }
+    let list = note.value.split(separator: ":")
+    switch note.name {
+    case "known": unchecked.known = try Self.positions(in: list[...])
+    case "filters": unchecked.knownFilters = try checksum(note.value)
     case "values": lastValue = try Position(parsing: note.value)
+    case "adding": isAdding = true
+    case "added":
+      addedStart = AddedStart(filters: try checksum(list.first), positions: try Self.positions(in: list.dropFirst()))
+    case "addedvalues":
+      let position = try Position(parsing: note.value)
+      addedStart?.lastValue = position
     // A newer node may have written the note, and its client may reconnect to this node.
     default: break
     }
@@ -217,7 +255,7 @@ extension Cursor {
   private static func positions(in parts: ArraySlice<Substring>) throws(CursorError) -> [Position] {
     var offsets: [ShardID: Offset] = [:]
     var rest = parts
-    if let packed = rest.first.flatMap(Cursor.unpack) {
+    if let packed = rest.first.flatMap(unpack) {
       offsets = packed
       rest = rest.dropFirst()
     }
@@ -235,8 +273,8 @@ extension Cursor {
 
   private static func unpack(_ part: Substring) -> [ShardID: Offset]? {
     let halves = part.split(separator: "-", maxSplits: 1, omittingEmptySubsequences: false)
-    guard halves.count == 2, let first: UInt16 = decimal(halves[0]), let width: Int = decimal(halves[1].prefix(1)),
-      width > 0
+    guard halves.count == 2, let first: UInt16 = Cursor.decimal(halves[0]),
+      let width: Int = Cursor.decimal(halves[1].prefix(1)), width > 0
     else { return nil }
     let digits = Array(halves[1].utf8.dropFirst())
     guard !digits.isEmpty, digits.count.isMultiple(of: width), Int(first) + digits.count / width - 1 <= UInt16.max
@@ -252,7 +290,9 @@ extension Cursor {
     }
     return offsets
   }
+}
 
+extension Cursor {
   static func decimal<T: FixedWidthInteger>(_ text: Substring) -> T? {
     guard !text.isEmpty, text.utf8.allSatisfy(\.isDigit) else { return nil }
     return T(text)

@@ -1,7 +1,8 @@
 /// A position in the message stream: for each shard, the offset up to which a subscriber has seen everything. A shard
 /// that is not listed is at offset 0: nothing of it has been seen.
 ///
-/// Clients get a cursor as text, such as `v1~867f9a1dc36c~3.17`: see Cursor+Text.swift.
+/// Clients get a cursor as text, such as `v1~867f9a1dc36c~3.17`: see Cursor+Text.swift. What they send back is a
+/// `ClientCursor`.
 public struct Cursor: Hashable, Sendable {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
@@ -54,25 +55,13 @@ public struct Cursor: Hashable, Sendable {
   }
 
   /// A sum, so that neither the order of the filters nor a repeated filter changes it.
-  private static func checksum(of filters: [Filter]) -> UInt32 {
+  static func checksum(of filters: [Filter]) -> UInt32 {
     Set(filters).reduce(0) { $0 &+ UInt32(truncatingIfNeeded: $1.bytes.withUnsafeBytes { StableHash.of($0) }) }
-  }
-
-  /// This cursor as the starting point of a client that chooses its own filters. `known` is dropped if it has no
-  /// checksum, as in the cursor of a consumer, because it may apply to different filters.
-  public var startOfAnyFilters: Cursor {
-    var cursor = self
-    if knownFilters == nil { cursor.known = [] }
-    return cursor
   }
 
   /// The part of `known` that can be stored. The stored format has no checksum, so positions that depend on one are
   /// dropped.
   var storedKnown: [Position] { knownFilters == nil ? known : [] }
-
-  /// The highest shard with an offset above 0, or else shard 0. Shards are numbered in the order of their creation, so a
-  /// node whose map lacks this one must wait for that split before it uses the cursor.
-  public var newestShard: ShardID { positions.last { $0.offset > .zero }?.shard ?? ShardID(0) }
 
   /// The cursor with only its cluster and positions.
   public var withoutNotes: Cursor { Cursor(cluster: cluster, positions: positions) }

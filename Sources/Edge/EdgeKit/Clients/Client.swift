@@ -155,15 +155,14 @@ public protocol ClientCommands: ClientState {
   /// Starts the only subscription of a client.
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
   /// Writes what the query finds up to the present end of the log, at the client's pace, and joins no live stream. Beyond
-  /// `maximumBytes` of messages, it ends early. `then` gets the positions that it has reached. A failure is an event of
-  /// the subscription instead.
-  func replay(_ query: ReadQuery, as format: EventFormat, maximumBytes: Int, then: @escaping ([Position]) -> Void)
+  /// `maximumBytes` of messages, it ends early. A failure is an event of the subscription, and `then` is not called.
+  func replay(_ query: ReadQuery, as format: EventFormat, maximumBytes: Int, then: @escaping (ReadProgress) -> Void)
     throws(Problem)
   /// Finds out where a query starts and whether it has a gap, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void)
   /// Waits briefly while the shard `isAwaited`. Call it before you interpret a position yourself; subscriptions and
   /// `findStart` wait without it.
-  func awaitShard(_ shard: ShardID, then: @escaping (Result<Void, Problem>) -> Void)
+  func awaitShard(_ shard: ClientShard, then: @escaping (Result<Void, Problem>) -> Void)
   /// Throws unless the budgets cover a subscription to these filters alone.
   func checkBudget(for filters: [Filter]) throws(Problem)
   /// Throws unless the budget for wildcards covers a live subscription to these filters.

@@ -33,4 +33,11 @@ extension ClientCommands {
     reservation = nil
     if bytes > Reservation.freeBytes { reservation = makeReservation(of: bytes) }
   }
+
+  /// Like `runInTurn`, for work that keeps this many bytes in memory while it waits.
+  public func runInTurn(holding bytes: Int, _ work: @escaping () -> Void) {
+    var memory: Reservation?
+    reserve(bytes, in: &memory)
+    runInTurn { [memory] in withExtendedLifetime(memory) { work() } }
+  }
 }

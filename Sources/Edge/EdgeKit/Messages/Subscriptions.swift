@@ -171,18 +171,29 @@ public struct SubscriptionStart {
   package init(cursor: Cursor) { self.cursor = cursor }
 }
 
+/// How far a poll or a replay has come.
+public struct ReadProgress {
+  /// The offset in each shard of the filters.
+  public package(set) var positions: [Position] = []
+  /// See `Cursor.known`.
+  public package(set) var known: [Position] = []
+  /// Set if further current values follow after this one.
+  public package(set) var lastValue: Position?
+  /// Whether the read has reached the end of the log, as far as the answering brokers know it.
+  public package(set) var hasCaughtUp = false
+
+  package init() {}
+}
+
 /// Clients that wait for the same messages get the same object.
 public final class PollResult {
   /// The messages in the format of the request.
   public package(set) var events = ByteBuffer()
   public package(set) var count = 0
   /// Where the next poll continues.
-  public package(set) var positions: [Position] = []
-  /// See `Cursor.known`, and the filters for which that holds.
-  public package(set) var known: [Position] = []
+  public package(set) var progress = ReadProgress()
+  /// The filters for which `progress.known` holds.
   public package(set) var filters: [Filter] = []
-  /// Set if further current values follow after this one.
-  public package(set) var valuesPosition: Position?
   /// It comes before all messages.
   public package(set) var gap: SubscriptionGap?
   /// Whether all topics are closed, and the result contains their last messages.
@@ -193,8 +204,6 @@ public final class PollResult {
   public package(set) var isBehind = false
   /// Whether the time was up while the poll was reading. Its positions matter, even without a message.
   public package(set) var isUnfinished = false
-  /// Whether the result reaches the end of the log.
-  public package(set) var hasCaughtUp = false
   /// Whether the messages arrived while the poll was waiting.
   public package(set) var isLive = false
   /// For the protocol, so that it renders a result once. Some clients want to be told that they have caught up.

@@ -45,7 +45,50 @@ public protocol GrantCommands: AnyObject {
   func allow(_ action: Permissions.Action, _ topic: RawSpan, for client: Client) -> Bool
 }
 
+/// The result of presenting all grants of a request.
+public struct GrantCheck {
+  /// The problem of the first grant that failed.
+  public private(set) var problem: Problem?
+  /// Whether a grant failed for a reason that can pass, for example because the node has no keys yet.
+  public private(set) var isUndecided = false
+
+  public init() {}
+
+  fileprivate mutating func add(_ failure: Problem) {
+    problem = problem ?? failure
+    isUndecided = isUndecided || !failure.isAboutAccess
+  }
+}
+
 extension GrantCommands {
+  /// Presents all grants, so that bad ones cannot hide a good one. A bad grant is not cached, and can cost the check of a
+  /// signature, so 1,000 of them would stall the event loop. When the client's turn is over, this returns nil, and a
+  /// later turn passes the result to `later`. Meanwhile, the `heldBytes` of the request count for the client's memory.
+  public func presentInTurns(
+    _ tokens: [Bytes], for client: Client, heldBytes: Int, later: @escaping (GrantCheck) -> Void
+  ) -> GrantCheck? {
+    present(tokens[...], after: GrantCheck(), for: client, heldBytes: heldBytes, later: later)
+  }
+
+  private func present(
+    _ tokens: ArraySlice<Bytes>, after earlier: GrantCheck, for client: Client, heldBytes: Int,
+    later: @escaping (GrantCheck) -> Void
+  ) -> GrantCheck? {
+    var check = earlier
+    var rest = tokens
+    while let token = rest.popFirst() {
+      do { try present(token, for: client) } catch {
+        check.add(error)
+        guard !rest.isEmpty, client.yieldTurn() else { continue }
+        client.runInTurn(holding: heldBytes) { [self, rest, check, unowned client] in
+          if let done = present(rest, after: check, for: client, heldBytes: heldBytes, later: later) { later(done) }
+        }
+        return nil
+      }
+    }
+    return check
+  }
+
   /// Presents the grants of one request, and throws the first problem. The other grants still take effect, until
   /// `RequestLimits.refusedGrants` have been refused.
   public func present(_ tokens: [Bytes], for client: Client) throws(Problem) {

@@ -39,7 +39,7 @@ public protocol NodeAuthority: AnyObject {
 extension NodeAuthority {
   /// Reads one message of any topic, at the client's cost. `then` gets its record, or a problem of the kind `notFound`.
   public func readMessage(
-    at position: Position, of topic: Topic, for client: Client, then: @escaping (Result<Bytes, Problem>) -> Void
+    at position: ClientPosition, of topic: Topic, for client: Client, then: @escaping (Result<Bytes, Problem>) -> Void
   ) {
     let edge = client.context
     let shard = edge.shard(of: topic.bytes)
@@ -51,7 +51,9 @@ extension NodeAuthority {
         readMessage(at: position, of: topic, for: client, then: then)
       }
     }
-    guard position.offset > .zero, edge.shardMap.holds(position, in: shard) else { return then(.failure(notFound)) }
+    guard position.offset > .zero, position.checked(in: shard, of: edge.shardMap) != nil else {
+      return then(.failure(notFound))
+    }
     let start = Offset(position.offset.value - 1)
     read(.messages([Filter(topic)], after: start, maximumBytes: 1), from: shard, for: client) {
       then(

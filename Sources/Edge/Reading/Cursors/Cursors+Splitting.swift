@@ -20,8 +20,8 @@ extension LogReader.SubscriptionCursor {
   fileprivate mutating func split(from old: ShardMap, to new: ShardMap) {
     // The client came with a cursor from a node that knew of the split earlier. Nothing has been read yet, so the
     // subscription starts again from that cursor.
-    if let start = startAheadOfMap, let cluster = start.cursor?.cluster {
-      let placed = Self(ReadQuery(filters: filters, start: start), in: cluster, shardMap: new)
+    if let cursor = cursorAheadOfMap {
+      let placed = Self(ReadQuery(filters: filters, start: .resume(cursor)), in: cursor.cluster, shardMap: new)
       shardCursors = placed.shardCursors
       startOffsets = placed.startOffsets
       return

@@ -51,53 +51,38 @@ extension LogReader {
 
     /// A new subscription, with the start in each of its shards.
     public init(_ query: ReadQuery, subscriptionID: String = "", in cluster: ClusterID, shardMap: ShardMap) {
-      let notes =
-        if case .cursor(let cursor) = query.start, cursor.cluster == cluster { cursor.known(for: query.filters) } else {
-          [Position]()
+      let given = query.start.clientCursor
+      let own = given?.cluster == cluster ? given : nil
+      let cursor = own?.limited(to: shardMap)
+      let notes = cursor?.known(for: query.filters) ?? []
+      let phase: Phase =
+        switch query.start {
+        case .latest: .awaitsLive
+        case .earliest: .start(.earliest)
+        case .time(let time): .start(.time(time))
+        case .last(let count): .start(.last(count))
+        case .current: .start(.current)
+        case .resume(let given) where given.cluster != cluster: .start(given.isAmongValues ? .current : .earliest)
+        case .resume(let given): shardMap.isOlder(than: given) ? .awaitsSplit(given) : .ready
         }
       let shardCursors = shardMap.shards(of: query.filters).map { shard in
-        var offset = Offset.zero
-        let phase: Phase
-        switch query.start {
-        case .latest: phase = .awaitsLive
-        case .earliest: phase = .start(.earliest)
-        case .time(let time): phase = .start(.time(time))
-        case .last(let count): phase = .start(.last(count))
-        case .current: phase = .start(.current)
-        case .cursor(let cursor) where cursor.cluster == cluster,
-          .remainingValues(let cursor, _) where cursor.cluster == cluster:
-          offset = shardMap.offset(of: shard, in: cursor)
-          phase = .ready
-        case .cursor: phase = .start(.earliest)
-        case .remainingValues: phase = .start(.current)
-        }
-        return ShardCursor(
-          shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase,
+        var part = ShardCursor(
+          shard: shard, filters: shardMap.filters(query.filters, in: shard),
+          offset: cursor.map { shardMap.offset(of: shard, in: $0) } ?? .zero, phase: phase,
           known: shardMap.known(in: shard, by: notes))
+        if let end = query.knownEnd { part.knownEnd = shardMap.offset(of: shard, in: end) }
+        if let offset = own?.valuesEnd(in: shard) { part.values = PendingValues(after: offset) }
+        return part
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
       wantsNewest = query.wantsNewest
-      if let end = query.knownEnd {
-        for (index, part) in shardCursors.enumerated() {
-          self.shardCursors[index].knownEnd = shardMap.offset(of: part.shard, in: end)
-        }
-      }
-      if case .remainingValues(let cursor, let last) = query.start, cursor.cluster == cluster {
-        for index in shardCursors.indices where shardCursors[index].shard >= last.shard {
-          self.shardCursors[index].values = PendingValues(
-            after: shardCursors[index].shard == last.shard ? last.offset : .zero)
-        }
-      }
-      if let cursor = query.start.cursor, cursor.cluster == cluster, shardMap.isOlder(than: cursor) {
-        for index in shardCursors.indices { self.shardCursors[index].phase = .awaitsSplit(query.start) }
-      }
-      guard case .cursor(let cursor) = query.start else { return }
-      isResumed = cursor.cluster == cluster
-      if !isResumed { foreignCursor = cursor.description }
+      guard query.start.isAfterCursor else { return }
+      isResumed = own != nil
+      if !isResumed { foreignCursor = given?.description }
     }
 
-    var startAheadOfMap: ReadQuery.Start? {
-      if !shardCursors.isEmpty, case .awaitsSplit(let start) = shardCursors[0].phase { start } else { nil }
+    var cursorAheadOfMap: ClientCursor? {
+      if !shardCursors.isEmpty, case .awaitsSplit(let cursor) = shardCursors[0].phase { cursor } else { nil }
     }
 
     /// Continues in one shard where an earlier connection has stopped.
@@ -298,7 +283,7 @@ extension LogReader {
 
   public enum Phase: Equatable {
     /// The cursor is from an event loop that has adopted a split earlier. Ignoring its newest shard would repeat messages.
-    indirect case awaitsSplit(ReadQuery.Start)
+    indirect case awaitsSplit(ClientCursor)
     /// A read must find out the start offset.
     case start(ReadStart)
     /// Starts at the end, as soon as the feeds are live.

@@ -50,7 +50,7 @@ extension GroupService {
   /// Moves a message to the dead-letter queue at once, whichever member has it. This works only for a message that the
   /// group has delivered, or a reader could fill the queue with failures that never happened.
   public func giveUp(
-    _ position: Position, of topic: Topic, in name: GroupName, attempt: Int, reason: String, _ client: Client,
+    _ position: ClientPosition, of topic: Topic, in name: GroupName, attempt: Int, reason: String, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) {
     // The client may read the group's filter, and must learn nothing about other topics.
@@ -65,10 +65,11 @@ extension GroupService {
         do throws(Problem) { step(try result.get(), client) } catch { then(.failure(error)) }
       }
     }
-    let stored = next { [self] (_: Void, client) in acknowledge([position], of: name, client, then: then) }
     let found = next { [self] (record: Bytes, _) in
+      let checked = edge.shardMap.position(edge.shard(of: topic.bytes), position.offset)
+      let stored = next { [self] (_: Void, client) in acknowledge([checked], of: name, client, then: then) }
       record.withRecord {
-        let failure = Failure(of: $0, at: position, name.asReceiver, attempts: attempt, reason: reason)
+        let failure = Failure(of: $0, at: checked, name.asReceiver, attempts: attempt, reason: reason)
         failures.store($0, failure, paidBy: account, then: stored)
       }
     }
@@ -83,7 +84,7 @@ extension GroupService {
 
   /// Delivers a message to the group again. No other subscriber of its topic notices that.
   public func reopen(
-    _ position: Position, of topic: Topic, in name: GroupName, _ client: Client,
+    _ position: ClientPosition, of topic: Topic, in name: GroupName, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) {
     ask(about: name, client, then: then) { shard, map in

@@ -112,7 +112,9 @@ public final class GroupWorker: GroupMember {
 
   private func joinWhenShardsAreKnown(_ client: Client) throws(Problem) {
     let positions = options.holding.map(\.name.position)
-    guard positions.contains(where: { service.edge.isAwaited($0.shard) }) else { return try join(client) }
+    guard positions.contains(where: { service.edge.isAwaited(ClientPosition($0).shard) }) else {
+      return try join(client)
+    }
     service.awaitShards(of: positions, in: name, client, then: resuming(join))
   }
 
@@ -270,7 +272,7 @@ extension GroupService {
     of positions: [Position], in name: GroupName, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    guard positions.contains(where: { edge.isAwaited($0.shard) }) else { return then(.success(())) }
+    guard positions.contains(where: { edge.isAwaited(ClientPosition($0).shard) }) else { return then(.success(())) }
     // The worker's edge learned of a split before this one. Send an empty request to learn of it too: a shard that has
     // split answers only edges that know about the split.
     ask(about: name, client, then: then) { _, _ in .finish([]) }

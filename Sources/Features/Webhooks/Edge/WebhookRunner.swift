@@ -350,7 +350,7 @@ final class WebhookRunner: ClientProtocol {
       }
       advance(client)
     }
-    service.failures.read(message.position, of: message.topic, for: client) { [self] result in
+    service.failures.read(ClientPosition(message.position), of: message.topic, for: client) { [self] result in
       guard case .success(let record) = result else { return finished(result.map { _ in }) }
       record.withRecord {
         let failure = Failure(of: $0, at: message.position, .webhook(webhook.name), attempts: attempts, reason: reason)

@@ -4,11 +4,13 @@ internal import Edge
 internal import EdgeKit
 internal import Hosting
 internal import Placement
+internal import ShardAPI
 internal import Wire
 
 /// A `ClusterQuestion` of this event loop that waits for answers.
 struct PendingQuestion {
   let number: UInt64
+  let account: AccountID
   let deadline: Instant
   /// The nodes that have not answered completely, and how many of their event loops have.
   var outstanding: [(node: NodeID, name: String, answered: Int)] = []
@@ -19,15 +21,19 @@ struct PendingQuestion {
 /// Asks all event loops of the cluster, and answers their questions.
 extension NodeLoop {
   func ask(
-    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?, for account: AccountID,
     then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
   ) {
-    guard pendingQuestions.count < QuestionLimits.pending else {
+    // All anonymous clients have one share, because an attacker can have many IP addresses.
+    func own() -> Int {
+      pendingQuestions.count { account.isAnonymous ? $0.account.isAnonymous : $0.account == account }
+    }
+    guard AccountID.hasRoom(used: pendingQuestions.count, own: own(), limit: QuestionLimits.pending) else {
       return then(.failure(Problem(.unavailable, "Too many requests are waiting for other nodes. Try again later.")))
     }
     // A random number, because an answer can arrive after this node has restarted.
     var pending = PendingQuestion(
-      number: plan.machine.randomNumber(), deadline: loop.now + QuestionLimits.timeout, then: then)
+      number: plan.machine.randomNumber(), account: account, deadline: loop.now + QuestionLimits.timeout, then: then)
     for (node, name, status) in knownNodes where !status.hasEnded && nodes?.contains(name) != false {
       guard status != .dead else {
         pending.answers.addMissing(name)

@@ -10,7 +10,8 @@ internal import SSE
 final class ServerSentEventEncoder: EventEncoder {
   enum IDs {
     case cursors
-    /// With `AddedFilters.cursorNote`.
+    /// With `ClientCursor.addingNote`. An `EventSource` repeats its URL with the last cursor that it has seen, and only
+    /// this note shows whether the `added` in that URL has taken effect.
     case cursorsBeforeJoin
     /// For the start of added filters, from which no client can resume.
     case none
@@ -27,7 +28,7 @@ final class ServerSentEventEncoder: EventEncoder {
 
   init(_ renderer: EventRenderer, isJSON: Bool, isChunked: Bool, ids: IDs = .cursors) {
     carriesCursor = ids != .none
-    note = ids == .cursorsBeforeJoin ? AddedFilters.cursorNote : ""
+    note = ids == .cursorsBeforeJoin ? ClientCursor.addingNote : ""
     self.renderer = renderer
     self.isJSON = isJSON
     self.isChunked = isChunked

@@ -28,7 +28,7 @@ enum ClientRoutes {
     let after = try? ClientID(decoding: query.after)
     guard after != nil || query.after.isEmpty else { throw .invalidPage }
     let question = FindClients(selection: selection, after: after, limit: query.limit + 1)
-    request.edge.node.ask(
+    request.askNodes(
       question, of: nodes, then: request.onSuccess { respond(withFirst: query.limit, of: $0, request) })
   }
 
@@ -54,7 +54,7 @@ enum ClientRoutes {
     guard !page.isEmpty else { return respond(ClusterAnswers()) }
     let question = DescribeClients(
       clients: ClientIDs(ids: Array(page.prefix(limit))), filters: ShownLimits.filtersInList)
-    request.edge.node.ask(question, of: nodes, then: request.onSuccess { respond($0) })
+    request.askNodes(question, of: nodes, then: request.onSuccess { respond($0) })
   }
 
   static func show(_ request: Request) throws(Problem) {
@@ -63,7 +63,7 @@ enum ClientRoutes {
       guard let object = answers.all.flatMap(\.value.objects).first else { throw notFound(missing: answers.missing) }
       request.respond(.ok, object)
     }
-    request.edge.node.ask(question, then: respond)
+    request.askNodes(question, then: respond)
   }
 
   static func disconnect(_ request: Request) throws(Problem) {
@@ -104,7 +104,7 @@ enum ClientRoutes {
     let respond = request.onSuccess { (answers: ClusterAnswers<DisconnectClients.Answer>) throws(Problem) in
       try then(answers.all.reduce(0) { $0 + Int($1.value.count) }, answers.missing)
     }
-    request.edge.node.ask(DisconnectClients(selection: selection), then: respond)
+    request.askNodes(DisconnectClients(selection: selection), then: respond)
   }
 
   private static func id(in request: Request) throws(Problem) -> ClientID {

@@ -111,7 +111,7 @@ final class DevicePage {
       describedClients = answers.all.map(\.value).sorted { $0.loop < $1.loop }.flatMap(\.objects)
       describeNextSession(of: subject)
     }
-    request.edge.node.ask(
+    request.askNodes(
       DescribeClients(clients: ClientIDs(ids: subject.clients), filters: ShownLimits.filtersInDetail), then: handle)
   }
 

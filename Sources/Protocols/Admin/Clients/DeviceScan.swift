@@ -78,7 +78,7 @@ final class DeviceScan {
       guard !full.isEmpty else { return sourceFinished() }
       findConnections(after: full.compactMap { $0.value.connections.last?.id }, of: Set(full.map(\.node)))
     }
-    request.edge.node.ask(FindDevices(search: search, findsAll: findsAll, after: places), of: nodes, then: handle)
+    request.askNodes(FindDevices(search: search, findsAll: findsAll, after: places), of: nodes, then: handle)
   }
 
   private func findSessions(_ search: SessionSearch, in shard: ShardID) {

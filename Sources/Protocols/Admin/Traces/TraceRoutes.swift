@@ -26,7 +26,7 @@ enum TraceRoutes {
     ask(.start(trace), request) { answers throws(Problem) in
       guard answers.all.allSatisfy({ !$0.value.traces.isEmpty }) else {
         // Some event loops may have had room. If they miss this, the trace ends by itself.
-        request.edge.node.ask(TraceQuestion.remove(id: trace.id)) { _ in }
+        request.askNodes(TraceQuestion.remove(id: trace.id)) { _ in }
         throw Problem(
           .tooManyRequests, "At most \(TraceLimits.traces) traces can run at a time. Delete one, or wait until it ends."
         )
@@ -94,7 +94,7 @@ enum TraceRoutes {
   private static func ask(
     _ question: TraceQuestion, _ request: Request, then: @escaping (ClusterAnswers<TraceAnswer>) throws(Problem) -> Void
   ) {
-    request.edge.node.ask(question, then: request.onSuccess(then))
+    request.askNodes(question, then: request.onSuccess(then))
   }
 
   private static var unknownTrace: Problem {

@@ -150,7 +150,7 @@ extension Request {
   {
     let query = try body.query(filters, at: edge.wallTime)
     let settings = edge.settings
-    guard case .cursor(let given) = query.start else {
+    guard let given = query.start.clientCursor else {
       let found = onSuccess { (start: SubscriptionStart) throws(Problem) in
         try then(WebhookProgress(cursor: start.cursor))
       }
@@ -162,8 +162,8 @@ extension Request {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
     let place = onSuccess { [self] (_: Void) throws(Problem) in
-      try edge.check(.cursor(cursor))
-      try then(progress(of: filters) { _ in cursor })
+      guard let checked = cursor.checked(against: edge.shardMap) else { throw .unknownShard }
+      try then(progress(of: filters) { _ in checked })
     }
     client.awaitShard(cursor.newestShard, then: place)
   }

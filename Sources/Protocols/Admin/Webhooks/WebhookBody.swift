@@ -121,13 +121,11 @@ struct WebhookBody {
 
   /// Where a webhook with these filters starts.
   func query(_ filters: [Filter], at time: WallTime) throws(Problem) -> ReadQuery {
-    var parameters = parameters
-    parameters.filters = filters
-    try parameters.resolveStart(lastEventID: nil, now: time)
-    if case .remainingValues = parameters.query.start {
+    let query = try ReadPlan(parameters, filters: filters, now: time).query
+    if query.start.clientCursor?.isAmongValues == true {
       throw Problem(
         .badRequest, "A webhook cannot start at a cursor that was issued while current values were being read.")
     }
-    return parameters.query
+    return query
   }
 }

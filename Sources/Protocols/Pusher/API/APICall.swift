@@ -145,7 +145,7 @@ struct APICall {
         if !answers.missing.isEmpty { json.array("missing", of: answers.missing) }
       })
     }
-    request.edge.node.ask(ConnectionCount(application: application.name), then: answered)
+    request.askNodes(ConnectionCount(application: application.name), then: answered)
   }
 
   private func terminate(user: String) {
@@ -154,6 +154,6 @@ struct APICall {
       // removed.
       request.respond(json: { if !answers.missing.isEmpty { $0.array("missing", of: answers.missing) } })
     }
-    request.edge.node.ask(Termination(user: user, in: application.name), then: answered)
+    request.askNodes(Termination(user: user, in: application.name), then: answered)
   }
 }

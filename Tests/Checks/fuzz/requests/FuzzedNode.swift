@@ -339,7 +339,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     then(.failure(Problem(.notFound, node)))
   }
   func ask(
-    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?, for account: AccountID,
     then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
   ) {
     then(.success(ClusterAnswers()))

@@ -13,8 +13,11 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
 @_cdecl("LLVMFuzzerTestOneInput")
 public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let text = String(decoding: UnsafeBufferPointer(start: start, count: count), as: UTF8.self)
-  guard let cursor = try? Cursor(parsing: text) else { return 0 }
-  insist((try? Cursor(parsing: cursor.description)) == cursor, "\(cursor) changes when it is parsed again")
-  for position in cursor.positions { insist(cursor[position.shard] == position.offset, "a position is missing") }
+  guard let cursor = try? ClientCursor(parsing: text) else { return 0 }
+  insist((try? ClientCursor(parsing: cursor.description))?.description == cursor.description, "\(cursor) changes")
+  let map = ShardMap(4)
+  for position in cursor.checked(against: map)?.positions ?? [] {
+    insist(map.offset(of: position.shard, in: cursor) == position.offset, "a position is missing")
+  }
   return 0
 }

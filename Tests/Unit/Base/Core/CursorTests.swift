@@ -24,8 +24,9 @@ struct CursorTests {
     let read = try Cursor(parsing: original.description)
     #expect(read.known(for: [b, a, a]) == original.known)
     for others in [[a], [a, b, try Filter("c")]] { #expect(read.known(for: others).isEmpty) }
-    #expect(read.startOfAnyFilters == read)
-    #expect(try Cursor(parsing: "v1~5f0c9a1be27d~0.7~known:0.9").startOfAnyFilters == cursor((0, 7)))
+    #expect(ClientCursor(read).startOfAnyFilters == ClientCursor(read))
+    #expect(
+      try ClientCursor(parsing: "v1~5f0c9a1be27d~0.7~known:0.9").startOfAnyFilters == ClientCursor(cursor((0, 7))))
     #expect(try Cursor(decoding: read.encoded()).known.isEmpty)
   }
 
@@ -63,9 +64,30 @@ struct CursorTests {
   @Test("Only a caller that asks for it gets a cursor among the current values", arguments: [":", "~"])
   func amongValues(separator: String) throws {
     let text = "v1~5f0c9a1be27d~0.7~values\(separator)0.3"
-    let read = try Cursor.parse(text)
-    #expect(read.cursor == cursor((0, 7)) && read.lastValue == Position(ShardID(0), Offset(3)))
-    #expect(throws: CursorError.self) { try Cursor(parsing: text) }
+    #expect(try ClientCursor(parsing: text) == ClientCursor(cursor((0, 7)), lastValue: Position(ShardID(0), Offset(3))))
+    #expect(throws: CursorError.self) { try ClientCursor(parsingAfterValues: text) }
+  }
+
+  @Test("A client's cursor gives the node only shards that exist")
+  func checking() throws {
+    let map = ShardMap(2)
+    let idle = try ClientCursor(parsing: "v1~5f0c9a1be27d~0.7~9.0~known:0.8:900.5")
+    #expect(idle.checked(against: map)?.description == "v1~5f0c9a1be27d~0.7~known:0.8")
+    #expect(try ClientCursor(parsing: "v1~5f0c9a1be27d~0.7~2.1").checked(against: map) == nil)
+    #expect(ClientPosition("2.1")?.checked(against: map) == nil)
+    #expect(ClientPosition("1.1")?.checked(in: ShardID(0), of: map) == nil)
+  }
+
+  @Test("A cursor remembers the start of added filters only for those filters")
+  func addedStart() throws {
+    let (room, other) = (try Filter("room"), try Filter("other"))
+    let start = ClientCursor(cursor((0, 3), (1, 0)), lastValue: Position(ShardID(1), Offset(2)))
+    var written = ClientCursor(cursor((0, 7)))
+    written.markAdding([room], continuingAt: start)
+    let read = try ClientCursor(parsing: written.description)
+    #expect(read == written && read.isAdding && !read.isAmongValues)
+    #expect(read.start(ofAdded: [room]) == start)
+    #expect(read.start(ofAdded: [room, other]) == nil)
   }
 
   @Test("The recipe of the manual leaves the notes bound to their filters", arguments: [0, 1])
@@ -77,7 +99,7 @@ struct CursorTests {
     let read = try Cursor(parsing: kept.joined(separator: "~") + "~\(shard).7")
     let untouched = 1 - shard
     #expect(read.withoutNotes == cursor((shard, 7), (untouched, 3)))
-    #expect(read.startOfAnyFilters.known(for: [own]) == noted.known)
+    #expect(read.known(for: [own]) == noted.known)
     #expect(read.known(for: [other]).isEmpty)
   }
 

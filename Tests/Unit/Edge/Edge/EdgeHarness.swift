@@ -258,7 +258,7 @@ final class FakeNodeServices: NodeServices {
     waiting.append { then(.success($0)) }
   }
   func ask(
-    tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
+    tag: UInt8, _ question: Bytes, of nodes: Set<String>?, for account: AccountID,
     then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
   ) {
     edge?.answer(tag: tag, question) { answer in

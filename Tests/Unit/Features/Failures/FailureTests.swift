@@ -38,7 +38,9 @@ struct FailureTests {
       #expect(Bytes(copying: $0.topic) == Failure.topic.bytes)
     }
     let failure = try #require(copy.withRecord(Failure.init(in:)))
-    #expect(failure.receiver == .webhook("shop") && failure.attempts == 3 && failure.position == Self.position)
+    #expect(
+      failure.receiver == .webhook("shop") && failure.attempts == 3 && failure.position == ClientPosition(Self.position)
+    )
     copy.withRecord { failure.original(from: $0, data: nil) }.withRecord { original in
       let texts = [original.topic, original.type, original.sender].map { Bytes(copying: $0).text }
       #expect(texts == ["orders/\u{feff}1", "paid", "ann"] && Array(original.payload) == [0xff, 0])

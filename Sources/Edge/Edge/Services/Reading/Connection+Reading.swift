@@ -18,7 +18,7 @@ extension Connection {
     try edge.check(query.start)
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
-    if case .cursor = query.start { reader.hasAnnouncedStart = true }
+    reader.hasAnnouncedStart = query.start.isAfterCursor
     reader.hasUnreportedStart = edge.registry.subscriptionChanged != nil
     reader.storedCursor = cursor
     wantsNewest = query.wantsNewest
@@ -26,7 +26,7 @@ extension Connection {
     edge.reading.start(reader, on: self, format: format)
   }
 
-  func replay(_ query: ReadQuery, as format: EventFormat, maximumBytes: Int, then: @escaping ([Position]) -> Void)
+  func replay(_ query: ReadQuery, as format: EventFormat, maximumBytes: Int, then: @escaping (ReadProgress) -> Void)
     throws(Problem)
   {
     guard readingState == .nothing else { throw Problem(.conflict, "This connection has a subscription.") }
@@ -41,15 +41,15 @@ extension Connection {
     edge.reading.start(reader, on: self, format: nil)
   }
 
-  func finish(_ replay: Replay, _ reader: Reader) {
+  func finish(_ replay: Replay, _ reader: Reader, hasCaughtUp: Bool) {
     sendNewest(reader)
     stopReading()
-    replay.then(reader.positions)
+    replay.then(reader.readProgress(hasCaughtUp: hasCaughtUp))
   }
 
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void) {
     do { try edge.check(query.start) } catch { return then(.failure(error)) }
-    if let cursor = query.start.cursor, cursor.cluster == cluster, edge.isAwaited(cursor.newestShard) {
+    if let cursor = query.start.clientCursor, cursor.cluster == cluster, edge.isAwaited(cursor.newestShard) {
       return awaitShard(cursor.newestShard) { [unowned self] result in
         if case .failure(let problem) = result { then(.failure(problem)) } else { findStart(of: query, then: then) }
       }
@@ -129,7 +129,9 @@ extension Connection {
     guard let reader else { return [] }
     guard onlyKnown else {
       // The reader's own positions lack the new shard, so a client that stored them would get its messages again.
-      if reader.cursors.count == 1, let cursor = reader.cursorAheadOfMap { return cursor.positions }
+      if reader.cursors.count == 1, let cursor = reader.cursorAheadOfMap?.checked(against: edge.newestMap) {
+        return cursor.positions
+      }
       guard reader.isParked, let audience = reader.audience else { return reader.positions }
       // The cursor of a parked reader does not follow the messages of other topics.
       let offsets = edge.reading.parkedOffsets(of: audience)

@@ -41,7 +41,7 @@ final class Poll {
 
   /// Call this when the result has no message and no gap.
   fileprivate func dropEmptyResult() {
-    if collected?.isBehind == false { collected = nil } else { collected?.hasCaughtUp = false }
+    if collected?.isBehind == false { collected = nil } else { collected?.progress.hasCaughtUp = false }
   }
 
   var hasMessages: Bool { excerpt != nil || (collected?.count ?? 0) > 0 }
@@ -136,7 +136,7 @@ final class PollService: EdgeService, PollCommands {
 
   func caughtUp(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
     let result = poll.result
-    result.hasCaughtUp = true
+    result.progress.hasCaughtUp = true
     result.hasEnded =
       poll.waits
       ? connection.isFinished(reader) : !reader.followsValues && reader.cursors[0].shardCursors.allSatisfy(\.isLast)
@@ -167,13 +167,11 @@ final class PollService: EdgeService, PollCommands {
   func finish(_ poll: Poll, _ reader: Reader, _ connection: Connection, error: ShardError? = nil) {
     connection.sendNewest(reader)
     connection.stopReading()
-    poll.result.positions = reader.positions
-    poll.result.known = reader.known
+    poll.result.progress = reader.readProgress(hasCaughtUp: poll.result.progress.hasCaughtUp)
     if !poll.shardsWithoutSelection.isEmpty {
       poll.result.hasSelectionEnded = reader.shards.allSatisfy(poll.shardsWithoutSelection.contains)
     }
-    if !poll.result.known.isEmpty { poll.result.filters = reader.filters }
-    poll.result.valuesPosition = reader.valuesPosition
+    if !poll.result.progress.known.isEmpty { poll.result.filters = reader.filters }
     poll.then(error.map { .failure($0) } ?? .success(poll.result))
   }
 
@@ -196,7 +194,7 @@ final class PollService: EdgeService, PollCommands {
       let reader = stopWaiting(connection), let poll = reader.poll
     else { return }
     moveToFeeds(reader)
-    poll.result.hasCaughtUp = true
+    poll.result.progress.hasCaughtUp = true
     finish(poll, reader, connection)
   }
 
@@ -302,9 +300,9 @@ final class PollService: EdgeService, PollCommands {
       result.events.append(UnsafeRawBufferPointer(start: $0.start, count: $0.count))
     }
     result.count = audience.stream.messages(from: position)
-    result.positions = zip(audience.shards, fanout.cursor(of: audience)).map { Position($0, $1) }
+    result.progress.positions = zip(audience.shards, fanout.cursor(of: audience)).map { Position($0, $1) }
     result.hasEnded = !audience.format.followsValues && fanout.areClosed(audience.filters)
-    result.hasCaughtUp = true
+    result.progress.hasCaughtUp = true
     result.hasSelectionEnded = audience.hasSelectionEnded
     result.isLive = true
     return result

@@ -94,15 +94,24 @@ final class Reader: LogReader {
   var receivesUnstored: Bool { format.map { $0 != .individual || hasSubscriptions } ?? poll?.receivesUnstored ?? false }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }
+
+  func readProgress(hasCaughtUp: Bool) -> ReadProgress {
+    var progress = ReadProgress()
+    progress.positions = positions
+    progress.known = known
+    progress.lastValue = valuesPosition
+    progress.hasCaughtUp = hasCaughtUp
+    return progress
+  }
 }
 
 /// See `Client.replay`.
 final class Replay {
   let format: EventFormat
-  let then: ([Position]) -> Void
+  let then: (ReadProgress) -> Void
   private var remainingBytes: Int
 
-  init(_ format: EventFormat, maximumBytes: Int, then: @escaping ([Position]) -> Void) {
+  init(_ format: EventFormat, maximumBytes: Int, then: @escaping (ReadProgress) -> Void) {
     self.format = format
     self.then = then
     remainingBytes = maximumBytes

@@ -150,7 +150,7 @@ extension ReadingService {
     case .awaitsSplit: awaitSplit(for: reader, connection)
     case .responseFull:
       if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
-      if let replay = reader.replay { connection.finish(replay, reader) }
+      if let replay = reader.replay { connection.finish(replay, reader, hasCaughtUp: false) }
     case .caughtUp: finishCatchingUp(reader, of: connection)
     }
   }
@@ -197,7 +197,7 @@ extension ReadingService {
     if let poll = reader.poll {
       edge.polls.caughtUp(poll, reader, connection)
     } else if let replay = reader.replay {
-      connection.finish(replay, reader)
+      connection.finish(replay, reader, hasCaughtUp: true)
     } else if reader.audience?.isBarred == true {
       waitForFeed(reader, connection)
     } else if let subscriptions = connection.subscriptionSet {

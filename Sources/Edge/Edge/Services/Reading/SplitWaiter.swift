@@ -12,13 +12,13 @@ struct SplitWaiter {
   static let timeout = TimeSpan.seconds(2)
 
   let connection: SlotKey
-  let shard: ShardID
+  let shard: ClientShard
   let since: Instant
   let then: (Result<Void, Problem>) -> Void
 }
 
 extension Connection {
-  func awaitShard(_ shard: ShardID, then: @escaping (Result<Void, Problem>) -> Void) {
+  func awaitShard(_ shard: ClientShard, then: @escaping (Result<Void, Problem>) -> Void) {
     guard edge.isAwaited(shard) else { return then(.success(())) }
     edge.reading.splitWaiters.append(SplitWaiter(connection: key, shard: shard, since: edge.now, then: then))
   }

@@ -55,6 +55,29 @@ struct ReadingTests {
     #expect(events.map { $0.id.hasSuffix("~adding:1") } == [true, true, true, false, false, false])
   }
 
+  @Test("An added filter misses nothing if a broker that is behind answers for its start")
+  func startFromBrokerThatIsBehind() throws {
+    let harness = try EdgeHarness(shards: 1)
+    for text in ["1", "2"] { harness.publish("room", text) }
+    // The first read finds the join, and the second asks for the last messages.
+    harness.afterRequest = { [shard = harness.shards[0]] _ in if shard.reads == 1 { shard.readsBehind = 1 } }
+    let client = try harness.connect(sending: request("/v1/events?topic=room&added=room&last=5", eventStream))
+    harness.publish("room", "3")
+    let events = client.events().map { $0.type.hasPrefix("tidings.") ? $0.type : $0.data }
+    #expect(events == ["tidings.starting", "1", "2", "tidings.started", "3"])
+  }
+
+  @Test("A returning filter repeats nothing if a broker that is behind names the end of the log")
+  func joinFromBrokerThatIsBehind() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let seen = harness.cursor([harness.publish("room", "seen")])
+    harness.publish("room", "missed")
+    harness.shards[0].readsBehind = 1
+    let target = "/v1/events?topic=room&added=room&addedCursor=\(seen)"
+    let events = try harness.connect(sending: request(target, eventStream)).events()
+    #expect(events.filter { !$0.type.hasPrefix("tidings.") }.map(\.data) == ["missed"])
+  }
+
   @Test("Overlapping filters deliver a message once")
   func overlap() throws {
     let harness = try EdgeHarness()
