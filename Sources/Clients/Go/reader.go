@@ -104,7 +104,7 @@ func (s *Subscription) makePlan() *plan {
 	if s.isStalled {
 		s.connection.enter(CatchingUp)
 	} else if p.kept = s.selectFilters(isKept); len(p.kept) == 0 && len(p.added) > 0 && p.added[0].isSetAside() {
-		// Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
+		// Without other filters, theirs can be the subscription's cursor.
 		s.keep(p.added, "")
 		s.moveTo(p.added[0].start.cursor)
 		s.cursorAt = p.added[0].asideAt
@@ -248,7 +248,7 @@ func (s *Subscription) handleNoStream(p *plan, err error) *Error {
 
 // awaitRoom returns errReconnect if the application takes nothing from a full inbox, or waits for Add.
 func (s *Subscription) awaitRoom(p *plan) error {
-	if p.isHolding || p.isAlone || s.inbox.holdsLessThan(inboxItems) {
+	if p.isHolding && p.query.AddedCursor == "" || p.isAlone || s.inbox.holdsLessThan(inboxItems) {
 		return nil
 	}
 	for timeout, isOver := time.After(stallTimeout), false; !s.inbox.holdsLessThan(inboxItems); {
@@ -297,12 +297,16 @@ func (s *Subscription) handle(p *plan, e event) error {
 	switch {
 	case e.name == "tidings.starting":
 		p.isHolding = true
-	case e.name == "tidings.started":
-		var notice struct{ Cursor string }
+	case e.name == "tidings.checkpoint" || e.name == "tidings.started":
+		var notice struct{ Cursor, AddedCursor string }
 		if err := json.Unmarshal(e.data, &notice); err != nil {
 			return malformed(e, err)
 		}
-		s.completeAdded(p, notice.Cursor)
+		if e.name == "tidings.started" {
+			s.completeAdded(p, notice.Cursor)
+		} else {
+			s.passCheckpoint(p, notice.AddedCursor)
+		}
 	case p.isHolding && (len(p.query.Added) > 0 || e.id == ""):
 		return s.hold(p, it)
 	case p.isHolding:
@@ -384,8 +388,8 @@ func (s *Subscription) hold(p *plan, it *item) error {
 	return errReconnect
 }
 
-// completeAdded delivers the start of the added filters. The new cursor counts only after its last item.
-func (s *Subscription) completeAdded(p *plan, cursor string) {
+// takeHeld returns what has arrived of the start of the added filters.
+func (s *Subscription) takeHeld(p *plan) []item {
 	// A filter that was set aside must not repeat what an overlapping filter has delivered meanwhile.
 	overlapping := s.selectFilters(func(f *filter) bool {
 		return isKept(f) && slices.ContainsFunc(p.added, func(added *filter) bool { return f.joinedAt <= added.asideAt })
@@ -396,6 +400,21 @@ func (s *Subscription) completeAdded(p *plan, cursor string) {
 			items = append(items, it.at(s.visibleCursor))
 		}
 	}
+	p.held, p.heldBytes = nil, 0
+	return items
+}
+
+// passCheckpoint delivers a part of what returning filters have missed. A later request continues after that part.
+func (s *Subscription) passCheckpoint(p *plan, cursor string) {
+	s.inbox.putAll(s.takeHeld(p), s.visibleCursor)
+	for _, f := range p.added {
+		f.start = After(cursor)
+	}
+}
+
+// completeAdded delivers the rest of the start of the added filters. The new cursor counts only after its last item.
+func (s *Subscription) completeAdded(p *plan, cursor string) {
+	items := s.takeHeld(p)
 	if p.isAlone {
 		for _, f := range p.added {
 			s.setAside(f, cursor)
@@ -406,7 +425,7 @@ func (s *Subscription) completeAdded(p *plan, cursor string) {
 		s.cursorAt = s.clock
 	}
 	s.inbox.putAll(items, s.visibleCursor)
-	p.kept, p.added, p.held, p.isHolding = slices.Concat(p.kept, p.added), nil, nil, false
+	p.kept, p.added, p.isHolding = slices.Concat(p.kept, p.added), nil, false
 	s.reconsider()
 }
 

@@ -4,9 +4,11 @@ import base64
 import collections
 import concurrent.futures
 import contextlib
+import functools
 import http.client
 import itertools
 import json
+import math
 import random
 import re
 import threading
@@ -20,6 +22,7 @@ from harness.access import create_grant
 from harness.barrier import settle
 from harness.clients import PATIENCE, LastBytes, website
 from harness.clients_cluster import SECRET, needs, numbers, token
+from harness.cluster import Cluster
 from harness.node import Node, until
 from harness.splitting import SHARDS, plan
 from harness.sse import SSE, SSEStream
@@ -187,6 +190,40 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
+    def test_slow_reader_adds_a_busy_room(self):
+        """A room that was added to a full buffer gets all of its 2,000 messages, which are several megabytes"""
+
+        def check(library):
+            busy, room = f"{library.topic}/busy", f"{library.topic}/room"
+            subscription = library.connect(library.url).subscribe(busy, since=None)
+            self.store(self.node, [{"topic": busy, "data": text} for text in numbers(1_500)])
+            subscription.add(room).result(PATIENCE)
+            for first in range(0, 2_000, 400):
+                self.store(self.node, [{"topic": room, "data": f"{n:2000}"} for n in range(first, first + 400)])
+            items = []
+            for _ in range(7):
+                items += subscription.take(500)
+                library.balancer.cut()
+            self.assertEqual(
+                [item.get("text", "").strip() for item in items if item.get("topic") != busy], numbers(2_000)
+            )
+
+        self.each(check)
+
+    @pytest.mark.sampled
+    def test_add_during_current_values(self):
+        """A subscription gets all of its 3,000 current values, although a room is added while they arrive"""
+        topics = [f"open/devices/{number}" for number in range(3_000)]
+        for first in range(0, 3_000, 1_000):
+            self.publish(topics[first : first + 1_000], "x" * 500, retain=True)
+
+        def check(library):
+            subscription = library.connect(library.url).subscribe("open/devices/+", since=None, retained=True)
+            subscription.add(library.topic).result(PATIENCE)
+            self.assertEqual(sorted(item["topic"] for item in subscription.take(3_000)), sorted(topics))
+
+        self.each(check)
+
     def test_overlap_while_behind(self):
         """A room that was added to a full buffer repeats nothing that an overlapping filter has delivered meanwhile"""
 
@@ -295,17 +332,71 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
     def test_stays_in_rooms(self):
         """Through a failing backend, cuts, kills and splits, each stay in a room is one piece of the log, from its start on"""
+
+        def restart():
+            node.kill()
+            node.start()
+
         node = self.enterContext(Node(*self.access, "--shards", "1"))
+        splits = [functools.partial(self.split, node, count) for count in (2, 4)]
+        self.stay_in_rooms(node, [self.cut_connections, splits[0], restart, splits[1], self.cut_connections])
+
+    @pytest.mark.slow
+    @pytest.mark.timeout(1800)
+    def test_slow_stays_in_large_rooms(self):
+        """The same holds for slow readers, megabytes in each room, 3,000 current values, and brokers that fail in turn"""
+
+        def replace_broker(number):
+            cluster.brokers[number].start(wait=False)
+            cluster.brokers[(number + 1) % 3].kill()
+
+        cluster = self.enterContext(Cluster(edges=1, options=self.access))
+        (edge,) = cluster.edges
+        self.split(edge, 2)
+        cluster.brokers[0].kill()
+        faults = [*(functools.partial(replace_broker, number) for number in range(3)), self.cut_connections]
+        self.stay_in_rooms(edge, faults, rooms=2, burst=20, width=4_000, backlog=600, values=3_000)
+
+    def cut_connections(self):
+        for _ in range(5):
+            for library in self.libraries.values():
+                library.balancer.cut()
+            time.sleep(0.03)  # This spreads the cuts over the adds.
+
+    def split(self, node, count):
+        plan(node, SHARDS, {"to": count}, self.root)
+        until(lambda: not node.json(SHARDS, self.root)["splitting"], PATIENCE, "the split")
+
+    def stay_in_rooms(self, node, faults, rooms=6, burst=1, width=1, backlog=0, values=0):
+        """During each fault, every library leaves and enters rooms at random. The log keeps everything, so any gap fails.
+
+        Each room gets the numbers from 0 on, `burst` at a time, each as a text of `width` characters. Before and after its
+        changes, a library takes nothing while `backlog` numbers arrive. It also loads `values` current values again.
+        """
         self.add_balancers(node)
-        lobby, *rooms = everywhere = [f"stays/{number}" for number in range(7)]
-        # Each room gets the numbers from 0 on. `stored` of them are stored, and the next one may be.
-        stored, is_over = 0, threading.Event()
+        lobby, *rooms = everywhere = [f"stays/{number}" for number in range(rooms + 1)]
+        devices = [f"open/stays/{number}" for number in range(values)]
+        for first in range(0, values, 500):
+            self.store(
+                node, [{"topic": each, "data": "x" * 500, "retain": True} for each in devices[first : first + 500]]
+            )
+        # `stored` numbers are stored, and the next burst may be. The publisher stops at `wanted`, so that a slow machine
+        # does not fall behind for ever.
+        stored, wanted, is_over = 0, 0 if backlog else math.inf, threading.Event()
 
         def publish():
             nonlocal stored
             while not is_over.wait(0.05):
-                self.store(node, [{"topic": room, "data": str(stored), "key": str(stored)} for room in everywhere])
-                stored += 1
+                if stored < wanted:
+                    batch = itertools.product(range(stored, stored + burst), everywhere)
+                    self.store(node, [{"topic": room, "data": f"{n:{width}}", "key": str(n)} for n, room in batch])
+                    stored += burst
+
+        def publish_backlog():
+            nonlocal wanted
+            goal = stored + backlog
+            wanted = max(wanted, goal + burst)
+            until(lambda: stored >= goal, 3 * PATIENCE, "the backlog")
 
         def start(library):
             library.random, failures = random.Random(1), random.Random(2)
@@ -318,50 +409,57 @@ class RoomTests(clients_cluster.AdaptersTestCase):
                 library.subscription.call("remove", filter=room)
             if last is None:
                 return None
-            earliest = stored
+            # During a failover, a broker that is behind can choose the start.
+            earliest = 0 if backlog else stored
             library.subscription.add(room, **({"last": last} if last else {})).result(PATIENCE)
-            return range(max(0, earliest - last), max(0, stored + 1 - last) + 1)
+            return range(max(0, earliest - last), max(0, stored + burst - last) + 1)
 
-        def play_round(library):
+        def change_rooms(library):
             plans = {} if lobby in library.next else {lobby: (False, 0)}
             for room in rooms:
                 leaves = room in library.next and library.random.random() < 0.6
                 if leaves or room not in library.next:
                     plans[room] = leaves, library.random.choice([None, 0, 0, 3, 10])
+            loads = []
+            if values:
+                library.subscription.call("remove", filter="open/stays/+")
+                loads.append(library.subscription.add("open/stays/+", retained=True))
             with concurrent.futures.ThreadPoolExecutor(len(everywhere)) as pool:
-                starts = dict(zip(plans, pool.map(lambda room: change(library, room, *plans[room]), plans)))
+                library.starts = dict(zip(plans, pool.map(lambda room: change(library, room, *plans[room]), plans)))
+            for load in loads:
+                load.result(PATIENCE)
+
+        def read_rooms(library, goal):
+            starts, loaded = library.starts, []
             present = {room for room in everywhere if starts.get(room, room in library.next)}
-            goal, received = stored + 1, {room: [] for room in everywhere}
-            while any(max(received[room], default=-1) < goal for room in present):
+            received = {room: [] for room in everywhere}
+            while len(loaded) < values or any((received[room] or [-1])[-1] < goal for room in present):
                 (item,) = library.subscription.take(1)
-                received[item["topic"]].append(int(item["text"]))
+                self.assertNotIn("gap", item)
+                if item["topic"] in received:
+                    received[item["topic"]].append(int(item["text"]))
+                else:
+                    loaded.append(item["topic"])
+            self.assertEqual(sorted(loaded), sorted(devices))
             for room, got in received.items():
                 expected = library.next.pop(room, None)
                 self.assertTrue(is_two_stays(got, expected, starts.get(room)), (room, got, expected, starts.get(room)))
                 if room in present:
                     library.next[room] = got[-1] + 1
 
-        def cut():
-            for _ in range(5):
-                for library in self.libraries.values():
-                    library.balancer.cut()
-                time.sleep(0.03)  # This spreads the cuts over the adds.
-
-        def restart():
-            node.kill()
-            node.start()
-
-        def split_to(count):
-            plan(node, SHARDS, {"to": count}, self.root)
-            until(lambda: not node.json(SHARDS, self.root)["splitting"], PATIENCE, "the split")
-
         self.each(start)
         with concurrent.futures.ThreadPoolExecutor(2) as pool:
             publishing = pool.submit(publish)
             try:
-                for fault in (cut, lambda: split_to(2), restart, lambda: split_to(4), cut):
+                for fault in faults:
+                    publish_backlog()
+                    wanted += backlog
                     failing = pool.submit(fault)
-                    self.each(play_round)
+                    self.each(change_rooms)
+                    publish_backlog()
+                    goal = stored + burst
+                    wanted = max(wanted, goal + 1)
+                    self.each(functools.partial(read_rooms, goal=goal))
                     failing.result()
             finally:
                 is_over.set()

@@ -353,7 +353,8 @@ final class Reader {
     final refusals = <TidingsException>[];
     var isAccepted = false;
     while (true) {
-      final mustDeliver = exchange.held == null && !plan.isForStartOnly;
+      final mustDeliver =
+          plan.isReturning || exchange.held == null && !plan.isForStartOnly;
       if (mustDeliver && !await _awaitRoom(exchange)) {
         _isStalled = true;
         return exchange.interrupt();
@@ -392,7 +393,7 @@ final class Reader {
   /// An `add` does not wait for the listener, which may be waiting for the `add`.
   Future<bool> _awaitRoom(_Exchange exchange) async {
     while (_receiver.isFull) {
-      if (exchange.plan.added.any((room) => room.isBeingAdded) ||
+      if (rooms.all.any((room) => room.isBeingAdded) ||
           !await _changed(exchange.scope, _stallTimeout)) {
         return false;
       }
@@ -444,6 +445,8 @@ final class Reader {
       // A stream that breaks during a start sends all of the start again.
       case 'tidings.starting':
         exchange.held = [];
+      case 'tidings.checkpoint':
+        _passCheckpoint(exchange, json.required('addedCursor'));
       case 'tidings.started':
         _started(exchange, json.required('cursor'));
       case 'tidings.live':
@@ -466,6 +469,19 @@ final class Reader {
         if (json.optional<String>('stream') case final stream?) {
           unawaited(_proveAlive(exchange, stream, isPing: isPing));
         }
+    }
+  }
+
+  /// Delivers a part of what returning rooms have missed. A later request
+  /// continues after that part.
+  void _passCheckpoint(_Exchange exchange, String cursor) {
+    final held = exchange.held ?? [];
+    exchange
+      ..held = []
+      ..heldBytes = 0
+      ..plan.passCheckpoint(cursor);
+    for (final (:event, :size) in held) {
+      _receiver.deliver(event, size, rooms.place);
     }
   }
 

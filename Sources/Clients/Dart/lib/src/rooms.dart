@@ -113,15 +113,25 @@ final class Plan {
   /// The newest grants of the rooms.
   Iterable<Credential> get grants => _rooms.map((room) => room._grant).nonNulls;
 
+  /// Whether the added rooms were set aside, so that no call waits for them.
+  bool get isReturning => added.firstOrNull?._phase == _Phase.aside;
+
+  /// The returning rooms have got everything up to [cursor].
+  void passCheckpoint(String cursor) {
+    for (final room in added) {
+      room._setAside(cursor, room._asideAt);
+    }
+  }
+
   /// Whether a kept room has delivered this topic for all the time for which the
   /// added rooms were set aside. Their start would then repeat its messages.
-  bool repeats(String topic) => switch (added.firstOrNull) {
-    final returning? when returning._phase == _Phase.aside => kept.any(
-      (room) =>
-          room._joinedAt <= returning._asideAt && matches(room.filter, topic),
-    ),
-    _ => false,
-  };
+  bool repeats(String topic) =>
+      isReturning &&
+      kept.any(
+        (room) =>
+            room._joinedAt <= added.first._asideAt &&
+            matches(room.filter, topic),
+      );
 
   /// What the request must say about its filters.
   Map<String, Object> get parameters => {

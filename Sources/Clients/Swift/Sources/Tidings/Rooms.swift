@@ -96,11 +96,18 @@ final class Plan {
 
   var rooms: [Room] { kept + added }
 
+  /// Whether the added rooms were set aside, so that no call waits for them.
+  var isReturning: Bool { added.first?.isAside == true }
+
+  /// The returning rooms have got everything up to this cursor.
+  func passCheckpoint(at cursor: String) {
+    for room in added { room.setAside(at: cursor, afterStart: room.asideAt) }
+  }
+
   /// Whether a kept room has delivered this topic for all the time for which the added rooms were set aside. Their start
   /// would then repeat its messages.
   func repeats(_ topic: Topic) -> Bool {
-    guard let returning = added.first, returning.isAside else { return false }
-    return kept.contains { $0.joinedAt <= returning.asideAt && $0.filter.matches(topic) }
+    isReturning && kept.contains { $0.joinedAt <= added[0].asideAt && $0.filter.matches(topic) }
   }
 }
 

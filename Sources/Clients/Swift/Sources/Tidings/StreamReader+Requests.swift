@@ -58,7 +58,7 @@ extension StreamReader {
   }
 
   private struct Notice: Decodable {
-    let cursor, stream: String?
+    let cursor, addedCursor, stream: String?
   }
 
   func run() async throws {
@@ -208,7 +208,8 @@ extension StreamReader {
     if consumer != nil, rooms.cursor == nil { accept(exchange) }
     try handle(first, of: exchange, from: reply.node)
     while true {
-      if exchange.held == nil, !exchange.plan.isForStartOnly { try await awaitRoom(for: exchange) }
+      let isStarting = exchange.held != nil || exchange.plan.isForStartOnly
+      if !isStarting || exchange.plan.isReturning { try await awaitRoom(for: exchange) }
       try Task.checkCancellation()
       guard case .event(let event) = try await reply.exchange.next() else { return }
       try Task.checkCancellation()
@@ -229,7 +230,7 @@ extension StreamReader {
     guard inbox.isFull else { return }
     let deadline = ContinuousClock.now + Self.stallTimeout
     while inbox.isFull {
-      guard .now < deadline, !exchange.plan.added.contains(where: \.isBeingAdded) else { return exchange.interrupt() }
+      guard .now < deadline, !rooms.all.contains(where: \.isBeingAdded) else { return exchange.interrupt() }
       try await awaitChange(until: deadline)
     }
   }
@@ -311,6 +312,11 @@ extension StreamReader {
     switch type {
     // A stream that breaks during a start sends all of the start again.
     case "tidings.starting": exchange.held = []
+    case "tidings.checkpoint":
+      guard let cursor = try JSONDecoder().decode(Notice.self, from: data).addedCursor else {
+        throw URLError(.cannotParseResponse)
+      }
+      passCheckpoint(of: exchange, at: cursor)
     case "tidings.started":
       guard let cursor = try JSONDecoder().decode(Notice.self, from: data).cursor else {
         throw URLError(.cannotParseResponse)
@@ -338,6 +344,14 @@ extension StreamReader {
       exchange.proving = Task { await proveAlive(exchange, stream: stream, isPing: isPing) }
     default: break
     }
+  }
+
+  /// Delivers a part of what returning rooms have missed. A later request continues after that part.
+  private func passCheckpoint(of exchange: StreamExchange, at cursor: String) {
+    for (item, size) in exchange.held ?? [] { deliver(item, size: size) }
+    exchange.held = []
+    exchange.heldBytes = 0
+    exchange.plan.passCheckpoint(at: cursor)
   }
 
   /// No cursor leads into a start. So only its last item gets the new cursor.

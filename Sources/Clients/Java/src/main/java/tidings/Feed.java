@@ -337,7 +337,7 @@ final class Feed {
     } else if (filters.any(Filter::isKept)) {
       plan.kept.addAll(filters.select(Filter::isKept));
     } else if (!plan.added.isEmpty() && plan.added.get(0).isSetAside()) {
-      // Without other filters, theirs can be the subscription's cursor, which has no limit for the missed messages.
+      // Without other filters, theirs can be the subscription's cursor.
       keep(plan.added, null);
       moveTo(plan.added.get(0).start.value.getAsString());
       cursorAt = plan.added.get(0).asideAt;
@@ -453,7 +453,8 @@ final class Feed {
     long deadline = Transport.now() + STALL_MILLIS;
     while (!task.isWoken()) {
       synchronized (this) {
-        if (plan.held != null || plan.isAlone || !inbox.isFull()) return true;
+        boolean isStarting = plan.held != null && plan.added.stream().noneMatch(Filter::isSetAside);
+        if (isStarting || plan.isAlone || !inbox.isFull()) return true;
         isStalled = Transport.now() >= deadline || filters.any(Filter::isAwaited);
         if (isStalled) return false;
         hasNews = false;
@@ -473,6 +474,8 @@ final class Feed {
       if (task.isWoken() || !plan.isAccepted && !accept() || task.isWoken()) return false;
       if (event.type.equals("tidings.starting")) {
         plan.held = new ArrayList<>();
+      } else if (event.type.equals("tidings.checkpoint")) {
+        passCheckpoint(event.fields().string("addedCursor"));
       } else if (event.type.equals("tidings.started")) {
         completeAdded(event.fields().string("cursor"));
       } else if (plan.held != null && (plan.addsFilters || event.id == null)) {
@@ -541,8 +544,8 @@ final class Feed {
         .sum();
   }
 
-  /** Delivers the start of the added filters. The new cursor counts only after its last item. */
-  private void completeAdded(String next) {
+  /** Delivers what has arrived of the start of the added filters. */
+  private void deliverHeld() {
     // A filter that was set aside must not repeat what an overlapping filter has delivered meanwhile.
     int asideAt = plan.added.stream().mapToInt(filter -> filter.asideAt).max().orElse(0);
     List<Filter> overlapping = filters.select(filter -> filter.isKept() && filter.joinedAt <= asideAt);
@@ -550,6 +553,20 @@ final class Feed {
       boolean isRepeat = item.message != null && Filter.anyMatches(overlapping, item.message.getTopic());
       if (item.narrowTo(plan.added) && !isRepeat) inbox.put(item.at(visibleCursor));
     }
+    plan.held = new ArrayList<>();
+    plan.heldBytes = 0;
+  }
+
+  /** Delivers a part of what returning filters have missed. A later request continues after that part. */
+  private void passCheckpoint(String next) {
+    deliverHeld();
+    for (Filter filter : plan.added) filter.start = Start.after(next);
+    onItem.run();
+  }
+
+  /** Delivers the rest of the start of the added filters. The new cursor counts only after its last item. */
+  private void completeAdded(String next) {
+    deliverHeld();
     if (plan.isAlone) {
       for (Filter filter : plan.added) setAside(filter, next);
     } else {
