@@ -64,8 +64,8 @@ public struct NodeClock: Sendable {
   /// brokers can be reached for 60 s, the time is used anyway.
   public private(set) var isUsable = false
   public private(set) var finding = Finding.agrees
-  /// Timestamps from this time on may be far too early, because the machine was or may have been suspended. Nil if
-  /// there is no such suspicion.
+  /// Timestamps from this time on may be far too early, because the machine may have been suspended, or because the
+  /// brokers' clocks disagree at the start. Nil if there is no such suspicion.
   public private(set) var doubtedSince: WallTime?
   private var resumedAt: Instant?
   /// Whether a majority has confirmed the time at least once.
@@ -136,10 +136,15 @@ public struct NodeClock: Sendable {
 
   /// Updates `doubtedSince`. A suspended virtual machine shows only as a forward jump of its clock. NTP makes that jump
   /// some time after the machine resumes, so the suspect period starts 60 s earlier.
-  private mutating func updateDoubt(about time: WallTime, at now: Instant) {
+  ///
+  /// Two brokers that disagree at their start use the earlier clock. If that one is a day behind, the third broker will
+  /// move the time ahead by a day, and all messages until then would look a day old.
+  private mutating func updateDoubt(about before: WallTime, at now: Instant) {
     let hasResumed = resumedAt.map { now - $0 < NodeClock.doubtAfterSuspension } == true
-    guard hasResumed || pendingJump.map({ $0.offset > offset }) == true else { return doubtedSince = nil }
-    doubtedSince = doubtedSince ?? WallTime(milliseconds: time.milliseconds - Int64(NodeClock.jumpDelay.milliseconds))
+    let isGuess = !isSettled && finding != .agrees
+    guard hasResumed || isGuess || pendingJump.map({ $0.offset > offset }) == true else { return doubtedSince = nil }
+    let start = min(before, time(at: now)).milliseconds - Int64(NodeClock.jumpDelay.milliseconds)
+    doubtedSince = doubtedSince ?? WallTime(milliseconds: start)
   }
 
   /// Adds the time for which the machine was suspended. This time has passed everywhere, so it needs no majority.

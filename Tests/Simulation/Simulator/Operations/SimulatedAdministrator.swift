@@ -81,7 +81,8 @@ extension SimulationPlan {
   func randomRules(_ random: inout SeededGenerator) -> String {
     // None covers another, because such rules are refused in the wrong order. Some overlap.
     var filters = ["t0", "t1/#", "t3", "t4/#", "t5", "n/#", "p/#", "+/stored", SimulatedMember.topic]
-    let limits = [ruleLimits, "forever", "30d:1GiB"] + (hasShortRetention ? ["1s", "3s", "3s:1GiB"] : [])
+    // A clock can be 30 days behind, and stamp messages while no majority corrects it. An ample age must exceed that.
+    let limits = [ruleLimits, "forever", "90d:1GiB"] + (hasShortRetention ? ["1s", "3s", "3s:1GiB"] : [])
     let rules = (0..<random.below(5)).map { _ in
       "\(filters.remove(at: random.below(filters.count)))=\(limits[random.below(limits.count)])"
     }

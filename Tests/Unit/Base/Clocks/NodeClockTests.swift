@@ -50,6 +50,17 @@ private struct ClockScenario {
 }
 
 @Suite("The time of a node") struct NodeClockTests {
+  @Test("Brokers that start with the earlier of two clocks doubt their timestamps until the third broker decides")
+  func doubtWithoutMajority() {
+    var scenario = ClockScenario(0, -24 * hour, brokers: 3)
+    scenario.run(10)
+    #expect(scenario.clock.doubtedSince.map { $0.milliseconds <= noon - 24 * hour } == true)
+    scenario.others.append(0)
+    scenario.settled.append(nil)
+    scenario.run(1)
+    #expect(scenario.error == 0 && scenario.clock.doubtedSince == nil)
+  }
+
   @Test("A system clock that jumps changes nothing while a majority of the brokers disagrees, not even after an hour")
   func jump() {
     for ahead in [hour, -hour, 48 * hour, 6_000] {
