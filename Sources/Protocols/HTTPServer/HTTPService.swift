@@ -14,7 +14,8 @@ public struct HTTPPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let http = registry.add(HTTPService(registry, settings))
-    registry.listeners[.http] = Registry.Listener(makeSession: { HTTPSession(http) }, refusal: http.nodeFullResponse)
+    registry.listeners[.http] = Registry.Listener(
+      makeSession: { HTTPSession(http) }, refusal: { http.nodeFullResponse() })
     // The output of the streams moves to their connections.
     registry.carriedOutput.append(
       Registry.Batch(
@@ -110,20 +111,30 @@ public final class HTTPService {
     router.routes.append(route)
   }
 
-  fileprivate func nodeFullResponse() -> Bytes {
+  func nodeFullResponse(_ options: ResponseOptions = ResponseOptions(connection: .close)) -> Bytes {
     var problem = Problem(
       .unavailable, "This node has reached its connection limit. Try again later, or connect to another node.")
     problem.retryAfterSeconds = 5
     var response = ByteBuffer(capacity: 512)
-    append(problem, ResponseOptions(connection: .close), into: &response) { _ in }
+    append(problem, options, into: &response) { _ in }
     return response.freeze()
   }
 
   /// Appends a response of the type `application/problem+json` (RFC 9457).
+  ///
+  /// An `EventSource` gives up for good at any error status, but reconnects when a stream ends. So while the node is
+  /// unavailable, an `EventSource` gets an empty stream.
   func append(
     _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer,
     fields: (inout ByteBuffer) -> Void
   ) {
+    if options.isForEventSource, problem.kind == .unavailable {
+      let stream = Bytes("retry: \(edge.reconnectMilliseconds())\n")
+      stream.withUnsafeBytes { body in
+        appendResponse(.ok, "text/event-stream", body, options, into: &buffer) { $0.appendNoStoreField() }
+      }
+      return
+    }
     let status = status ?? problem.status
     Bytes.object { $0.members(of: problem, status) }.withUnsafeBytes { body in
       appendResponse(status, "application/problem+json", body, options, into: &buffer) { buffer in

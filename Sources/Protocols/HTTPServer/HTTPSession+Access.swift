@@ -162,6 +162,15 @@ extension HTTPSession {
     return head.fields.contains(.origin) || span.text(agent).utf8.starts(with: "Mozilla/".utf8)
   }
 
+  /// Whether a browser's `EventSource` has sent the request. A script that wants to read errors, such as our library,
+  /// also accepts `application/problem+json`.
+  var isFromEventSource: Bool {
+    guard head.method == .get, let accept = head.first(.accept) else { return false }
+    let eventStream: StaticString = "text/event-stream"
+    let span = headSpan
+    return span.extracting(accept).isEqual(to: eventStream) && isFromBrowser
+  }
+
   /// Throws if the current request is refused, whatever it contains.
   func requireAccessToRoute(_ client: Client) throws(Problem) {
     if let signInProblem, !route.traits.contains(.isPublic) { throw signInProblem }

@@ -168,7 +168,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   func timerFired(_ client: Client) {
-    if client.isFromReserve { return client.refuse(as: .http) }
+    if client.isFromReserve { return client.refuse(with: http.nodeFullResponse()) }
     if let publisher = bodyPublisher {
       publisher.renewLease(client)
       return finishPublishingBody(client)

@@ -75,11 +75,17 @@ extension HTTPSession {
     reserveMemory(client)
     route = http.router.route(of: &head, headSpan)
     if let proxy { findAddress(behind: proxy, client) }
-    if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return client.refuse(as: .http) }
+    if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return refuseAtFullNode(client) }
     wasAccessEnforced = edge.isAccessEnforced
     if wasAccessEnforced { signIn(client) }
     responses.owesContinue = head.expectsContinue
     sendContinueIfDue(client)
+  }
+
+  private func refuseAtFullNode(_ client: Client) {
+    var options = responseOptions(client)
+    if case .allowed(let value) = decideOrigin(head: headSpan) { options.origin = Bytes(value) }
+    client.refuse(with: http.nodeFullResponse(options))
   }
 
   private func requestEnded(body: RawSpan, _ client: Client) {
@@ -179,6 +185,7 @@ extension HTTPSession {
     var options = ResponseOptions(
       connection: HTTPResponseEncoder.connection(for: head, closing: edge.isDraining || client.isFromReserve))
     options.isHead = head.method == .head
+    options.isForEventSource = isFromEventSource
     return options
   }
 

@@ -95,6 +95,8 @@ final class HTTPSession {
 public struct ResponseOptions {
   public internal(set) var connection: HTTPResponseEncoder.Connection
   public internal(set) var isHead = false
+  /// See `HTTPSession.isFromEventSource`.
+  var isForEventSource = false
   /// The value of `Access-Control-Allow-Origin`; nil if the request has no `Origin`.
   public internal(set) var origin: Bytes?
 

@@ -15,7 +15,6 @@ public final class Request {
   /// The number of the response.
   let number: UInt32
   private let nameRange: Range<Int>
-  private let keepsEventSource: Bool
 
   init(_ session: HTTPSession, _ route: Route, _ options: ResponseOptions, body: Bytes, _ client: Client) {
     self.session = session
@@ -24,7 +23,6 @@ public final class Request {
     self.body = body
     number = session.reserveResponse(options)
     nameRange = route.name(in: session.head.path, session.headSpan) ?? 0..<0
-    keepsEventSource = route.traits.contains(.keepsEventSources) && session.isFromBrowser
   }
 
   public var http: HTTPService { session.http }
@@ -226,10 +224,6 @@ public final class Request {
 
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
     if session.responses.index(of: number) != nil { session.record(problem, client) }
-    if keepsEventSource, problem.kind == .unavailable {
-      let body = Bytes("retry: \(edge.reconnectMilliseconds())\n")
-      return respond(.ok, type: "text/event-stream", body)
-    }
     respond(raw: { session.append(problem, options, into: &$0, fields: fields) })
   }
 }

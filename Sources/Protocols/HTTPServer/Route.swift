@@ -26,11 +26,8 @@ public final class Route {
     public static var isPipelined: Traits { Traits(rawValue: 64) }
     /// Pages of all origins may use it. Only for a route that reads no credentials which browsers add by themselves.
     public static var acceptsAnyOrigin: Traits { Traits(rawValue: 128) }
-    /// Sends browsers an empty event stream instead of the status 503. An `EventSource` gives up permanently at any
-    /// error status, but reconnects when a stream ends.
-    public static var keepsEventSources: Traits { Traits(rawValue: 256) }
     /// The handler presents `Request.grantsInHeader`. For other routes the session does, and a bad one fails the request.
-    public static var presentsGrants: Traits { Traits(rawValue: 512) }
+    public static var presentsGrants: Traits { Traits(rawValue: 256) }
   }
 
   /// Must respond to the request, now or later. A problem that it throws is the response.
@@ -105,7 +102,8 @@ struct Router {
     let longest = found.map(\.patternLength).max()
     found.removeAll { $0.patternLength != longest }
     if let route = found.first(where: { $0.methods.contains(head.method) }) { return route }
-    let isAboutServer = span.text(head.path) == "*"
+    let path = span.text(head.path)
+    let isAboutServer = path == "*"
     let allowed =
       Self.methods.filter { method in isAboutServer || found.contains { $0.methods.contains(method) } } + [.options]
     let allow = allowed.compactMap { $0.name?.description }.joined(separator: ", ")
@@ -114,7 +112,9 @@ struct Router {
       [method = head.method] request throws(Problem) in
       guard isAboutServer || !found.isEmpty else {
         throw Problem(
-          .notFound, "This path does not exist. Publish to /v1/topics/{topic}, and subscribe at /v1/events.")
+          .notFound,
+          "The path \(request.session.quoted(path)) does not exist. Publish to /v1/topics/{topic}, and subscribe at /v1/events."
+        )
       }
       guard isAboutServer || method == .options else {
         return request.respond(Problem(.methodNotAllowed, "This path supports only \(allow).")) {

@@ -21,7 +21,7 @@ public struct MercurePlugin: Plugin {
       try Publication.run(request, by: publishers.caller(of: request))
     }
     http.add(
-      [.get, .head, .query], Hub.path, [.isLongLived, .keepsEventSources], authenticator: subscribers.credentials
+      [.get, .head, .query], Hub.path, .isLongLived, authenticator: subscribers.credentials
     ) {
       request throws(Problem) in
       let stream = request.isChunked ? chunked : untilClose

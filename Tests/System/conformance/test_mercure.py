@@ -33,7 +33,7 @@ from harness.sse import SSEStream
 from harness.wire import ConnectionEnded, fetch
 
 FORM = {"Content-Type": "application/x-www-form-urlencoded"}
-BROWSER = {"User-Agent": "Mozilla/5.0"}
+BROWSER = {"User-Agent": "Mozilla/5.0", "Accept": "text/event-stream"}
 SUBSCRIPTIONS = f"{PATH}/subscriptions"
 OTHER_KEY = "the key of the other application"
 HUBS = {

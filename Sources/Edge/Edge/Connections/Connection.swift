@@ -135,8 +135,8 @@ extension Connection: ClientCommands {
     if peerHasShutDown { announceShutdown() }
   }
 
-  func refuse(as listener: ListenerProtocol) {
-    edge.refuse(socket, from: address, as: listener)
+  func refuse(with response: Bytes) {
+    edge.refuse(socket, from: address, with: response)
     close()
   }
 }

@@ -17,7 +17,7 @@ extension EdgeLoop {
     guard let served = registry.listeners[listener],
       let pool = connectionBudget.findRoom(for: socket, servesHealthChecks: listener.servesHealthChecks)
     else {
-      refuse(socket, from: address, as: listener)
+      refuse(socket, from: address, with: registry.listeners[listener]?.refusal() ?? Bytes())
       return sockets.close(socket, discardsOutput: false)
     }
     var session = served.makeSession()
@@ -56,7 +56,7 @@ extension EdgeLoop {
   public func limitConnections(to limit: Int) { connectionBudget.limit = limit }
 
   /// The node has reached its connection limit. The caller closes the socket.
-  func refuse(_ socket: ClientSocket, from address: RemoteAddress, as listener: ListenerProtocol) {
+  func refuse(_ socket: ClientSocket, from address: RemoteAddress, with refusal: Bytes) {
     counters.refused += 1
     let limit =
       pressure.isHigh
@@ -64,7 +64,7 @@ extension EdgeLoop {
       : connectionBudget.limit < settings.maximumConnections
         ? "the connections that its limit of open files allows" : "--max-connections"
     record(Refusal(.limit, "The node has reached \(limit).", client: ClientDescription(address: address)))
-    guard let refusal = registry.listeners[listener]?.refusal(), !refusal.isEmpty else { return }
+    guard !refusal.isEmpty else { return }
     // This fits into the kernel's buffer of a new socket. If the client has already gone, the result does not matter.
     _ = refusal.withUnsafeBytes { sockets.send($0.baseAddress.unsafelyUnwrapped, count: $0.count, to: socket) }
     sockets.finishSending(socket)

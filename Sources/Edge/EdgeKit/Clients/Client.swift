@@ -128,8 +128,8 @@ public protocol ClientCommands: ClientState {
   /// Closes the connection after its output has been sent. No more input is read.
   func closeWhenSent()
   func close()
-  /// Closes a connection from the reserve as if the listener had refused it.
-  func refuse(as listener: ListenerProtocol)
+  /// Sends `response` to a connection from the reserve, and closes the connection as if the listener had refused it.
+  func refuse(with response: Bytes)
 
   /// Records that the client may not make a request, and returns the problem for it.
   func accessProblem(_ detail: String, topic: Bytes) -> Problem
