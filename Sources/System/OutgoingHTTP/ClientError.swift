@@ -7,7 +7,7 @@ public enum ClientError: Error, Hashable, Sendable {
   case unreachable(address: String, reason: String)
   case timedOut(waitingFor: String)
   case disconnected
-  /// The connection cannot be encrypted, or the node's certificate is not valid.
+  /// The node's certificate is not valid, or the trusted certificates cannot be used.
   case notSecure(address: String, reason: String)
   /// The response is not valid, or not what the request asks for.
   case malformedResponse(String)
@@ -86,7 +86,9 @@ public struct ResponseProblem: Hashable, Sendable, CustomStringConvertible {
       document = nil
     }
     // A node without free connections responds with 503 and no problem document, and so do proxies.
-    let fallback = response.status >= 500 ? "the server is not available" : "the response is not from a Tidings node"
+    let fallback =
+      response.status >= 500
+      ? "\(response.sender) is not available" : "the response of \(response.sender) is not from a Tidings node"
     self.init(
       status: response.status, title: document?["title"]?.string ?? fallback,
       detail: document?["detail"]?.string ?? "", retryAfter: response.retryAfter,

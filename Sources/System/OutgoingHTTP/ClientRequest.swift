@@ -44,6 +44,8 @@ public struct ClientResponse: Sendable {
   /// How long the response may be reused (`Cache-Control`); nil if it does not say.
   public var maximumAge: TimeSpan?
   public var body: Bytes
+  /// The address of the server, for error messages.
+  var sender = "the server"
 
   public var isSuccess: Bool { (200..<300).contains(status) }
 

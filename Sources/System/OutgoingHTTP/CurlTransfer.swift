@@ -76,6 +76,7 @@ final class CurlTransfer {
     var content = ByteBuffer()
     swap(&content, &body)
     response.body = content.freeze()
+    response.sender = server.description
     return response
   }
 
@@ -224,7 +225,13 @@ final class CurlTransfer {
       return .notSecure(address: address, reason: "the certificate is not valid: \(message)")
     case CURLE_SSL_CACERT_BADFILE:
       return .notSecure(address: address, reason: "the trusted certificates cannot be used: \(message)")
-    case CURLE_SSL_CONNECT_ERROR: return .notSecure(address: address, reason: message)
+    // OpenSSL's words for a response that is not TLS at all.
+    case CURLE_SSL_CONNECT_ERROR
+    where ["wrong version number", "packet length too long"].contains(where: { message.firstRange(of: $0) != nil }):
+      return .malformedResponse("it is not TLS; if \(address) accepts only plain connections, use http://")
+    // A load balancer without a ready node accepts the connection and closes it, so a retry can succeed.
+    case CURLE_SSL_CONNECT_ERROR:
+      return .unreachable(address: address, reason: "the connection ended during the TLS handshake (\(message))")
     case CURLE_URL_MALFORMAT: return .input(reason: "\(server) is not a valid address: \(message)")
     case CURLE_COULDNT_CONNECT:
       let number = Int32(clamping: tidings_curl_number(handle, CURLINFO_OS_ERRNO))
