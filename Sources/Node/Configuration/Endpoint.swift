@@ -4,7 +4,7 @@ import Security
 
 /// A host name or IP address, and a port, to listen on or to connect to.
 public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
-  /// Without brackets, also for IPv6.
+  /// Without brackets, also for IPv6. `*` stands for all addresses, both IPv4 and IPv6.
   public let host: String
   /// 0 lets the system choose a free port.
   public let port: UInt16
@@ -14,7 +14,8 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
     self.port = port
   }
 
-  /// Parses `host:port` or `[IPv6]:port`.
+  /// Parses `host:port` or `[IP]:port`. Brackets may also enclose an IPv4 address, so that a template such as
+  /// `[$(POD_IP)]:7400` works with both families.
   public init(reading text: String) throws(TextParseError) {
     let hint = "write HOST:PORT, such as 127.0.0.1:8080, or [::1]:8080 for IPv6"
     guard let colon = text.lastIndex(of: ":") else {
@@ -32,7 +33,7 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
     if name.hasPrefix("["), name.hasSuffix("]") {
       name = name.dropFirst().dropLast()
       guard name.utf8.allSatisfy({ $0.isHexadecimalDigit || $0 == UInt8(ascii: ":") || $0 == UInt8(ascii: ".") }),
-        name.contains(":")
+        name.contains(":") || SocketAddress(numericHost: String(name)) != nil
       else {
         throw TextParseError("'[\(name)]' is not an IPv6 address; \(hint)")
       }
@@ -41,7 +42,7 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
     } else if name.isEmpty {
       throw TextParseError(
         "'\(text)' has no host; write 127.0.0.1\(text) for this machine only, or 0.0.0.0\(text) for all networks")
-    } else if !name.utf8.allSatisfy(Endpoint.isNameByte) {
+    } else if name != "*", !name.utf8.allSatisfy(Endpoint.isNameByte) {
       throw TextParseError("'\(name)' is not a host name or IP address; \(hint)")
     }
     self.init(host: String(name), port: port)
@@ -63,7 +64,8 @@ public struct Endpoint: Hashable, Sendable, CustomStringConvertible {
   /// Returns the endpoint with `ownHost` in place of "all addresses", which would not tell an operator where the node
   /// is.
   package func reachable(at ownHost: String) -> Endpoint {
-    SocketAddress(numericHost: host)?.isUnspecified == true ? Endpoint(host: ownHost, port: port) : self
+    address.isWildcard || SocketAddress(numericHost: host)?.isUnspecified == true
+      ? Endpoint(host: ownHost, port: port) : self
   }
 
   public var description: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }

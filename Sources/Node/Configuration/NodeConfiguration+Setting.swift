@@ -72,6 +72,8 @@ extension NodeConfiguration {
       }
     case "write-timeout":
       writeTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.writeTimeout, of: location)
+    case "http-idle-timeout":
+      httpIdleTimeout = try OptionValue.duration(text, in: ServeOption.Bounds.httpIdleTimeout, of: location)
     case "heartbeat": heartbeat = try OptionValue.duration(text, in: ServeOption.Bounds.heartbeat, of: location)
     case "drain-window": drainWindow = try OptionValue.duration(text, in: ServeOption.Bounds.drainWindow, of: location)
     case "max-connections":

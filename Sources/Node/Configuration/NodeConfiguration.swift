@@ -81,6 +81,7 @@ public struct NodeConfiguration: Sendable {
   public var userMemoryBytes: Int?
   /// How long a client can read nothing while data waits for it.
   public var writeTimeout = TimeSpan.seconds(60)
+  var httpIdleTimeout = HTTPSettings().idleTimeout
   public var heartbeat = EdgeSettings.defaultHeartbeat
   public var drainWindow = TimeSpan.seconds(30)
   var explicitMaximumConnections: Int?

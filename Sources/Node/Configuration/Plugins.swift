@@ -39,6 +39,7 @@ extension NodeConfiguration {
     httpSettings.origins = origins
     httpSettings.applicationCookie = access.cookie
     httpSettings.hosts = hostPolicy
+    httpSettings.idleTimeout = httpIdleTimeout
     httpSettings.forwardedHeader = forwardedHeader
     let clientAdmin = ClientAdminPlugin(pluginValues)
     return [

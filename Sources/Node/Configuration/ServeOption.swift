@@ -14,6 +14,7 @@ public enum ServeOption {
     static let memoryBytes = 1 << 20...1 << 50
     static let userMemoryBytes = 1 << 20...1 << 40
     static let writeTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
+    static let httpIdleTimeout = TimeSpan.seconds(1)...TimeSpan.seconds(24 * 3600)
     static let heartbeat = TimeSpan.seconds(1)...TimeSpan.seconds(600)
     static let replaceAfter = TimeSpan.seconds(1)...TimeSpan.seconds(7 * 24 * 3600)
     /// In bytes. Gossip carries at most this much.
@@ -193,6 +194,9 @@ public enum ServeOption {
     Option(
       "write-timeout", "TIME", .duration(Bounds.writeTimeout), default: "60s",
       "disconnect a slow client that has not read any of its pending data for this long"),
+    Option(
+      "http-idle-timeout", "TIME", .duration(Bounds.httpIdleTimeout), default: "75s",
+      "close an HTTP connection without a request after this time; must be longer than the load balancer keeps it"),
     Option(
       "heartbeat", "TIME", .duration(Bounds.heartbeat), default: EdgeSettings.defaultHeartbeat.text,
       "interval of heartbeats on idle streams"),

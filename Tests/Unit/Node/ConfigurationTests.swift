@@ -52,7 +52,7 @@ struct ConfigurationTests {
   func everyOption() throws {
     let samples = [
       "role": "all", "node": "n", "http": "127.0.0.1:1", "mqtt": "127.0.0.1:2", "mqtt-max-keepalive": "1h",
-      "mqtt-max-session-expiry": "2d", "mqtt-max-inflight": "9",
+      "mqtt-max-session-expiry": "2d", "mqtt-max-inflight": "9", "http-idle-timeout": "11m",
       "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2",
       "cluster-secret-file": "s", "data": "d", "shards": "3", "retention": "1h,2MiB",
