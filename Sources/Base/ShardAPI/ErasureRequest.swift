@@ -42,21 +42,27 @@ public enum ErasureAnswer: FeatureValue {
   /// The replicas will erase the messages.
   case accepted
   /// The shard's state still uses the message, so the caller must publish a `MessageRemoval` for it.
-  case needsRemoval(previous: Offset, closesTopic: Bool)
+  case needsRemoval(previous: Offset, closesTopic: Bool, clearsValue: Bool)
 
   public static let feature = ErasureRequest.feature
-  public static let blanks: [Self] = [.nothing, .accepted, .needsRemoval(previous: .zero, closesTopic: false)]
+  public static let blanks: [Self] = [
+    .nothing, .accepted, .needsRemoval(previous: .zero, closesTopic: false, clearsValue: false),
+  ]
 
   public init(removing message: RecordView) {
-    self = .needsRemoval(previous: message.previous, closesTopic: message.flags.contains(.close))
+    self = .needsRemoval(
+      previous: message.previous, closesTopic: message.flags.contains(.close),
+      clearsValue: message.flags.contains(.clear))
   }
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .nothing: c.kind(0, self)
     case .accepted: c.kind(1, self)
-    case .needsRemoval(let previous, let closesTopic):
-      c.kind(2, .needsRemoval(previous: c.value(previous), closesTopic: c.flag(closesTopic)))
+    case .needsRemoval(let previous, let closesTopic, let clearsValue):
+      c.kind(
+        2,
+        .needsRemoval(previous: c.value(previous), closesTopic: c.flag(closesTopic), clearsValue: c.flag(clearsValue)))
     }
   }
 }

@@ -165,8 +165,8 @@ public struct ReadReply: Sendable {
     /// For `ReadStart.last`: the page has only the newest of the wanted messages, because they exceed its size or the
     /// shard's limit on their number.
     public var isTruncated = false
-    /// A matching current value may have changed after the start of the read, and no message may show that: its topic
-    /// was deleted, a message was removed, or its replacement can expire unread.
+    /// Only with `ReadRequest.wantsDeletions`. A matching current value may have changed after the start of the read,
+    /// and no record may show that: the shard has forgotten the name of a deletion, or a replacement can expire unread.
     public var hidesChange = false
     /// For the current value of a single topic: the offset of that topic's newest message, as `If-Match` needs it.
     public var head = Offset.zero
@@ -225,6 +225,9 @@ public struct ReadGap: Sendable, Equatable {
   public var to: Offset
   /// The number of messages in the range that match the filters, or nil if it is unknown.
   public var skipped: UInt64?
+  /// Only with `ReadRequest.wantsDeletions`. All lost messages went with their topics, and the reader gets these
+  /// deletions as events. So a copy of the topics stays correct without a reload.
+  public var isExplained = false
   private var filters: [Filter] = []
 
   /// With more bytes of filters, the page might not fit into a frame of its link. The gap then applies to all filters.
@@ -249,10 +252,12 @@ extension ReadGap: Coded {
 
   public func coded(by c: Coder) -> ReadGap {
     let reasons = Reason.allCases
-    return ReadGap(
+    var gap = ReadGap(
       reason: reasons[c.number(reasons.firstIndex(of: reason)!, atMost: reasons.count - 1)],
       from: Offset(c.number(from.value)), to: c.value(to), skipped: c.optional(skipped, blank: 0, c.number),
       filters: c.list(filters, atMost: Self.mostBytesOfFilters))
+    gap.isExplained = c.flag(isExplained)
+    return gap
   }
 }
 

@@ -115,6 +115,8 @@ public struct PublishEntry: Sendable {
   public var length: Int
   /// `If-Match`: the publish is refused if the topic's newest offset is not this one.
   public var expectedHead: Offset?
+  /// With `expectedHead`: the publish is also refused if the topic's current value has expired.
+  public var expectsValue = false
   /// False if the publisher does not wait. Then no answer is sent.
   public var wantsAnswer: Bool
   /// The message belongs to the same request as the previous one. They must reach the shard in one batch.
@@ -177,6 +179,8 @@ public struct ReadRequest: Sendable {
   /// Messages that the shard had already lost when its log ended at this offset are not reported as a gap again; see
   /// `Cursor.known`.
   public var known: Offset
+  /// For `after`: the page also has the records for which `RecordView.isDeletion` is true, or else `hidesChange`.
+  public var wantsDeletions = false
   /// For `last`. The router sets it.
   public var progress: BackwardProgress?
 

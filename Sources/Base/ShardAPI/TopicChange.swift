@@ -79,11 +79,23 @@ public struct TopicChange: Sendable {
 }
 
 extension RecordView {
-  /// Whether the topic's current value may have changed with this record, although subscribers do not get the record.
+  /// Whether the topic's current value has changed with this message, which has expired before a subscriber got it.
   public func hidesChange(at time: WallTime) -> Bool {
-    guard isSilent else { return isExpired(at: time) && !flags.isDisjoint(with: [.retain, .clear]) }
-    return [.delete, .remove].contains(TopicChange(self)?.effect)
+    isExpired(at: time) && !flags.isDisjoint(with: [.retain, .clear])
   }
+
+  /// Whether this is a silent record that subscribers get as an event if they keep a copy of their topics. The record
+  /// deletes its topic, or removes a message and so leaves the topic without a current value.
+  ///
+  /// Only the shard knows the current value. Its leader marks such a removal with the removed offset in `previous`.
+  public var isDeletion: Bool {
+    guard isSilent, let effect = TopicChange(self)?.effect else { return false }
+    return effect == .delete || MessageRemoval(in: self)?.offset == previous
+  }
+
+  /// For a `MessageRemoval`: whether the removed message has cleared a current value. A reader that misses that message
+  /// would keep the value. The edge has read the message, and marks the removal by giving it an event type.
+  public var removesClear: Bool { !type.isEmpty }
 }
 
 /// Identifies the message that a record removes. The edge has already read that message, so the shard need not read it

@@ -277,6 +277,8 @@ public final class ShardReplica {
     role.advance(to: now, wall: wall)
     service.cluster.learnSettingsOfLog(into: &output)
     store.log.tick(at: now, into: &output.disk)
+    let time = role.time
+    store.state.forgetOldNames(at: time)
     replicator.tick(into: &output)
     replicator.processEvents(into: &output)
     service.tick(into: &output)

@@ -111,7 +111,7 @@ public struct ShardState {
     }
     let end = WallTime(milliseconds: record.time.milliseconds + Int64(record.timeToLiveMilliseconds))
     if withExtendedLifetime(value, { !value.recordView.isExpired(at: end) }) {
-      hiddenChanges.add(record.topic, at: record.offset)
+      hiddenChanges.addUnnamed(record.topic, at: record.offset)
     }
   }
 
@@ -131,13 +131,18 @@ public struct ShardState {
     guard visibility.add(removal) else { return }
     topics.accounts.deposit(UInt32(Self.removalBytes), underPseudonymOf: record.owner, at: record.offset)
     topics.hideCreator(of: record.topic)
-    hiddenChanges.add(record.topic, at: record.offset)
     deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
     recentDeletions.add(DeletedRecords(offsets: removal.offset...removal.offset), at: record.offset)
     expiry.noteDeleted(bytes: nil, of: record.topic, at: Offset(record.offset.value - 1))
     let value = topics.retainedValue(record.topic)
-    if withExtendedLifetime(value, { value?.recordView.offset }) == removal.offset {
-      topics.dropValue(of: record.topic)
+    let wasValue = value?.withView { $0.offset } == removal.offset
+    if wasValue { topics.dropValue(of: record.topic) }
+    // A reader that misses a removed `clear` keeps the value before it, if the next value expires unread.
+    let uncoversValue = record.removesClear && value?.withView { $0.timeToLiveMilliseconds != 0 } == true
+    if record.isDeletion {
+      hiddenChanges.add(deletion: record)
+    } else if wasValue || uncoversValue {
+      hiddenChanges.addUnnamed(record.topic, at: record.offset)
     }
   }
 
@@ -167,7 +172,11 @@ public struct ShardState {
       recentDeletions.add(DeletedRecords(topic: record.topic), at: offset)
       expiry.noteDeleted(bytes: head?.bytes ?? 0, of: record.topic, at: Offset(offset.value - 1))
       visibility.hiddenUpTo = offset
-      hiddenChanges.add(record.topic, at: offset)
+      if record.isDeletion {
+        hiddenChanges.add(deletion: record)
+      } else {
+        hiddenChanges.addUnnamed(record.topic, at: offset)
+      }
       if let head { forgottenTopics.add(record.topic, endingAt: head.newest) }
       topics.ownedBytes.runs.delete(record.topic, at: offset)
       topics.delete(record.topic)

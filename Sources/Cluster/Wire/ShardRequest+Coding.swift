@@ -4,8 +4,8 @@ public import ShardAPI
 // A request is u32 edge, u16 epoch and u8 part, then u64 ticket and the operation, or unstored records, or a batch. A
 // batch is coded by hand:
 //   u64 attempt, u64 predecessor, u32 count,
-//   then u8 flags (1 wants answer, 2 condition, 4 continues request, 8 from server, 16 predecessor), u64 ticket,
-//   and if there is one, u64 expected head and u16 length with the predecessor's key, each; records
+//   then u8 flags (1 wants answer, 2 condition, 4 continues request, 8 from server, 16 predecessor,
+//   32 expects value), u64 ticket, and if there is one, u64 expected head and u16 length with the predecessor's key, each; records
 
 private enum RequestPart: UInt8 {
   case other = 0
@@ -18,6 +18,7 @@ private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
 private let isFromServer: UInt8 = 8
 private let hasPredecessor: UInt8 = 16
+private let expectsValue: UInt8 = 32
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
@@ -127,6 +128,7 @@ extension Coder {
       filters: list(read.filters, atMost: WireLimits.elements), start: value(read.start),
       maximumBytes: number(read.maximumBytes, atMost: WireLimits.pageBytes), known: clientOffset(read.known))
     request.progress = optional(read.progress)
+    request.wantsDeletions = flag(read.wantsDeletions)
     return request
   }
 
@@ -144,8 +146,9 @@ extension ByteBuffer {
     try append(count: batch.entries.count, atMost: WireLimits.publishes)
     guard PublishBatch.isWithinLimit(bytes: batch.records.count, records: batch.entries.count) else { throw .tooLong }
     for entry in batch.entries {
+      let condition: UInt8 = (entry.expectedHead != nil ? hasCondition : 0) | (entry.expectsValue ? expectsValue : 0)
       append(
-        (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
+        (entry.wantsAnswer ? wantsAnswer : 0) | condition
           | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0)
           | (entry.predecessor != nil ? hasPredecessor : 0))
       append(littleEndian: entry.ticket.value)
@@ -203,7 +206,7 @@ extension FieldReader<WireError> {
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPredecessor else {
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPredecessor | expectsValue else {
         throw .unknownPart(flags)
       }
       let ticket = try ticket()
@@ -212,6 +215,7 @@ extension FieldReader<WireError> {
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
           continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0))
+      entries[entries.count - 1].expectsValue = flags & expectsValue != 0
       guard flags & hasPredecessor != 0 else { continue }
       guard batch.predecessorKeys.count < UInt16.max else { throw .tooLong }
       let key = try skip(Int(try u16()))

@@ -35,7 +35,7 @@ struct Delivery {
       reader.cursors.index(of: aligned)?.matches(record.topic) == true || filters.contains { $0.matches(record.topic) }
     if matches {
       let time = client.time(of: record, aligned.shard)
-      if !record.isSilent, !record.isExpired(at: time) { return deliver(record, aligned) }
+      if record.isSilent ? record.isDeletion : !record.isExpired(at: time) { return deliver(record, aligned) }
       if record.hidesChange(at: time) { client.reportHiddenChange { $0.matches(record.topic) } }
     }
     reader.cursors.move(aligned, to: record.offset)

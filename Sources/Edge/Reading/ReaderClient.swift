@@ -21,7 +21,7 @@ public protocol ReaderClient: AnyObject {
 
   /// Sends a read to a shard, and returns its number. The reply goes to `LogReader.receive`.
   func send(_ read: LogReader.Read) -> UInt32
-  /// Delivers a message. Returns false, and writes nothing, if the client accepts no more now.
+  /// Delivers a message or a deletion. Returns false, and writes nothing, if the client accepts no more now.
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool
   /// Delivers several complete records in one step, for the only subscription, and moves its cursor. Returns false, and
   /// writes nothing, if the client needs them one at a time.

@@ -21,6 +21,8 @@ public struct SubscriptionGap {
   public var subscription: String
   /// The gap in the shard; nil for `foreign` and `truncated`, which concern the whole subscription.
   public var shardGap: (gap: ReadGap, shard: ShardID)?
+  /// See `ReadGap.isExplained`.
+  public var isExplained: Bool
 
   public init(
     reason: Reason, from: String, to: String, skipped: UInt64? = nil, filters: [Filter], subscription: String = "",
@@ -32,6 +34,7 @@ public struct SubscriptionGap {
     self.skipped = skipped
     self.subscription = subscription
     self.shardGap = shardGap
+    isExplained = shardGap?.gap.isExplained ?? false
     self.filters = filters
   }
 }

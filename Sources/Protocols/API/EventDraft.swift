@@ -22,7 +22,7 @@ public struct EventDraft {
   /// Whether the event clears the topic's current value. It then has no data.
   var clearsValue = false
   var timeToLive: UInt32 = 0
-  var expectedHead: Offset?
+  var version: TopicVersion?
   var predecessorKey: Bytes?
   /// Without data and type, the event only renews this lease.
   var lease: Lease?
@@ -113,12 +113,12 @@ public struct EventDraft {
           event.lease = lease
         case "ifMatch":
           guard
-            let head = RequestValueParser.expectedHead(
-              member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value))
+            let version = TopicVersion(
+              parsing: member.kind == .string ? try JSONText.string(input, member.value) : input.text(member.value))
           else {
-            return .failure(Problem(.badRequest, "'ifMatch' must be the topic's newest offset."))
+            return .failure(Problem(.badRequest, "'ifMatch' must be the topic's version or its newest offset."))
           }
-          event.expectedHead = head
+          event.version = version
         case "data":
           guard !hasData else {
             return .failure(Problem(.badRequest, "An event can have 'data' or 'data_base64', but not both."))
@@ -192,7 +192,8 @@ public struct EventDraft {
     if let lease { message.draft.renew(lease, hasMessage: hasMessage) }
     message.draft.timeToLiveMilliseconds = timeToLive
     message.number = number
-    message.expectedHead = expectedHead
+    message.expectedHead = version?.head
+    message.expectsValue = version?.expectsValue == true
     message.predecessorKey = predecessorKey
     try client.publish(&message, with: properties)
   }

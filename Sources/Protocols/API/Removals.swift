@@ -44,12 +44,12 @@ struct Removals {
     switch answer {
     case .nothing: throw Problem(.notFound, "This topic has no message at this position. It may have been removed.")
     case .accepted: request.respond(.noContent)
-    case .needsRemoval(let previous, let closesTopic):
+    case .needsRemoval(let previous, let closesTopic, let clearsValue):
       guard let removal = MessageRemoval(offset: position.offset, previous: previous), !closesTopic else {
         throw Problem(
           .conflict, "This message marks its topic as closed, so it cannot be removed. Delete the whole topic instead.")
       }
-      try write(removal, at: position, on: topic, request)
+      try write(removal, at: position, on: topic, clearsValue: clearsValue, request)
     }
   }
 
@@ -70,7 +70,9 @@ struct Removals {
     return given
   }
 
-  private func write(_ removal: MessageRemoval, at position: ClientPosition, on topic: Bytes, _ request: Request)
+  private func write(
+    _ removal: MessageRemoval, at position: ClientPosition, on topic: Bytes, clearsValue: Bool, _ request: Request
+  )
     throws(Problem)
   {
     let client = request.client
@@ -79,12 +81,14 @@ struct Removals {
     let bytes = 3 * (RecordLayout.headerSize + topic.count)
     try client.admitRequest(topic: topic, reserve: bytes) { () throws(Problem) in
       let change = removal.encoded
-      var marker = NewMessage(topic: topic.bytes, properties: change.bytes, payload: RawSpan())
+      let type = Bytes(EventType.removed.description)
+      // See `RecordView.removesClear`.
+      let markerType = clearsValue ? type : Bytes()
+      var marker = NewMessage(topic: topic.bytes, type: markerType.bytes, properties: change.bytes, payload: RawSpan())
       marker.draft.flags = .noMessage
       marker.number = number
       try authority.publish(marker: &marker, for: client, requiring: .manage)
       client.recordCommand("remove message \(position) of topic \(topic.text)")
-      let type = Bytes(EventType.removed.description)
       var event = NewMessage(topic: topic.bytes, type: type.bytes, payload: RawSpan())
       event.draft.flags = .text
       event.number = number &+ 1

@@ -81,7 +81,8 @@ final class TopicReads {
         buffer.append(httpDate: record.time)
         buffer.append("\r\n")
         HTTPFieldEncoder.field("Tidings-Position", text: position.description, into: &buffer)
-        HTTPFieldEncoder.field("Tidings-Head", text: page.head.description, into: &buffer)
+        let version = TopicVersion(head: page.head, expectsValue: record.timeToLiveMilliseconds != 0)
+        HTTPFieldEncoder.field("Tidings-Head", text: version.text, into: &buffer)
         if let timeToLive = request.edge.renderer.remainingTimeToLive(of: record, shard) {
           HTTPFieldEncoder.field("Tidings-TTL", text: timeToLive, into: &buffer)
         }

@@ -369,7 +369,7 @@ extension HTTPSession {
     let span = headSpan
     var facts = PublishHeaders()
     try facts.parse(&head, span, http)
-    if facts.expectedHead != nil || !facts.key.isEmpty {
+    if facts.version != nil || !facts.key.isEmpty {
       throw Problem(
         .badRequest,
         "Tidings-Split cannot be combined with If-Match or Idempotency-Key, because the body becomes several messages.")

@@ -144,7 +144,8 @@ extension HTTPSession {
       var message = NewMessage(
         topic: responses.topics.bytes.extracting(topic), type: head.extracting(headers.type),
         contentType: head.extracting(headers.contentType), key: head.extracting(headers.key), payload: body)
-      message.expectedHead = headers.expectedHead
+      message.expectedHead = headers.version?.head
+      message.expectsValue = headers.version?.expectsValue == true
       if headers.isRetained { message.draft.flags.insert(.retain) }
       if !headers.isStored { message.draft.flags.insert(.unstored) }
       message.draft.timeToLiveMilliseconds = headers.timeToLive
@@ -182,7 +183,8 @@ extension HTTPSession {
     let name = Bytes(copying: responses.topics.bytes.extracting(topic))
     let span = headSpan
     var message = NewMessage(topic: name.bytes, key: span.extracting(headers.key), payload: RawSpan())
-    message.expectedHead = headers.expectedHead
+    message.expectedHead = headers.version?.head
+    message.expectsValue = headers.version?.expectsValue == true
     message.draft.flags = [.clear, .text]
     message.number = request.number
     if !headers.isStored { message.draft.flags.insert(.unstored) }

@@ -8,7 +8,7 @@ struct PublishHeaders {
   var contentType: Range<Int> = 0..<0
   var key: Range<Int> = 0..<0
   var timeToLive: UInt32 = 0
-  var expectedHead: Offset?
+  var version: TopicVersion?
   var lease: Lease?
   var wantsCommit = true
   var closesTopic = false
@@ -77,13 +77,13 @@ struct PublishHeaders {
       }
     }
     if let condition = head.first(.ifMatch) {
-      guard let offset = RequestValueParser.expectedHead(span.text(condition)) else {
+      guard let version = TopicVersion(parsing: span.text(condition)) else {
         throw Problem(
           .badRequest,
-          "If-Match must be the topic's newest offset as a number, a position or a cursor, or 0 if the topic has no messages."
+          "If-Match must be the value of Tidings-Head, or the topic's newest offset as a number, a position or a cursor, or 0 if the topic has no messages."
         )
       }
-      self.expectedHead = offset
+      self.version = version
     }
   }
 }

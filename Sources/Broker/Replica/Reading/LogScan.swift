@@ -44,6 +44,8 @@ struct LogScan {
   let cursor: Offset?
   /// See `ReadRequest.known`.
   let known: Offset
+  /// See `ReadRequest.wantsDeletions`.
+  let wantsDeletions: Bool
   /// Whether messages count whose own time to live has passed.
   var includesExpired = false
   /// Whether it collects all entries as they are, for a continuous backup, instead of the messages that can be read.
@@ -75,6 +77,7 @@ struct LogScan {
     position = start
     cursor = if case .after(let offset) = request.start { offset } else { nil }
     known = cursor == nil ? committed : request.known
+    wantsDeletions = request.wantsDeletions
   }
 
   /// Examines complete entries, up to the committed one or until the scan is full.

@@ -9,8 +9,14 @@ extension ReplicaReader {
   /// knows of every loss that the scan has passed.
   func page(of scan: LogScan) -> ReadReply.Page {
     let start = scan.cursor ?? scan.pieces.offsetBeforeFirstRecord ?? scan.position
-    let scanned = ScannedPage(
-      filters: scan.filters.filters, after: start, known: scan.known, pieces: scan.pieces, upTo: scan.position)
+    let hasDeletions = scan.wantsDeletions && scan.cursor != nil
+    var found = (pieces: scan.pieces, hidesChange: false)
+    if hasDeletions {
+      found = store.state.addDeletions(to: scan.pieces, matching: scan.filters, after: start, upTo: scan.position)
+    }
+    var scanned = ScannedPage(
+      filters: scan.filters.filters, after: start, known: scan.known, pieces: found.pieces, upTo: scan.position)
+    scanned.namesAllDeletions = hasDeletions && !found.hidesChange
     let gap = store.state.gap(before: scanned, trimmedUpTo: scan.trimmedUpTo)
     guard gap == nil || scan.cursor != nil else {
       // A new reader has no cursor that a gap could begin at. So it only learns its start, and is told with its next
@@ -19,11 +25,11 @@ extension ReplicaReader {
       page.known = scan.known
       return page
     }
-    var page = ReadReply.Page(pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap)
+    var page = ReadReply.Page(pieces: found.pieces, upTo: scan.position, committed: store.committed, gap: gap)
     // Only a reader that has not passed the newest loss could get the same gap notice again.
     let passed = gap?.to ?? start
     page.known = passed < store.state.newestLoss ? store.committed : .zero
-    page.hidesChange = scan.cursor != nil && store.state.hidesChange(matching: scan.filters.filters, after: start)
+    page.hidesChange = found.hidesChange
     return page
   }
 }

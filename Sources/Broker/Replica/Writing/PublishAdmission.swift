@@ -66,6 +66,7 @@ struct PublishAdmission {
         let outcome: PublishResult.Outcome
         switch gate.admit(
           record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead,
+          expectsValue: entry.expectsValue,
           lacksPredecessor: lacksPredecessor, isFromServer: entry.isFromServer, at: last, time: stamped,
           over: &store.state)
         {

@@ -6,11 +6,14 @@ internal import ShardAPI
 /// Memory that a record frees does not count until the record is applied. So the limits hold after each of these
 /// records, not only after the last one.
 struct PendingValues {
-  /// The memory and the owner of a current value. Without a value, the memory is 0.
+  /// What the gate needs to know of a current value. Without a value, the memory is 0.
   struct Value {
     var bytes = 0
     /// Owners are only compared here, and a hash needs no memory.
     var owner: UInt64 = 0
+    var offset = Offset.zero
+    /// When the value's time to live ends, in milliseconds since 1970.
+    var end = Int64.min
   }
 
   /// By how much a record enlarges the memory of all topics, and that of its owner.
@@ -29,7 +32,9 @@ struct PendingValues {
   private(set) var growth = 0
   private(set) var growthByOwner = ByteKeyTable<Int>()
 
-  mutating func set(_ record: RecordView) { values.set(record.topic, Value(record)) }
+  mutating func set(_ record: RecordView, at offset: Offset, _ time: WallTime) {
+    values.set(record.topic, Value(record, at: offset, time))
+  }
 
   mutating func add(_ growth: Growth, for owner: UnsafeRawBufferPointer) {
     self.growth += growth.total
@@ -47,9 +52,17 @@ struct PendingValues {
 }
 
 extension PendingValues.Value {
-  init(_ record: RecordView) {
-    self.init(bytes: TopicHeads.memory(ofValue: record.length), owner: KeyedHash.of(record.owner))
+  init(_ record: RecordView) { self.init(record, at: record.offset, record.time) }
+
+  /// For a record that has no stamp yet.
+  init(_ record: RecordView, at offset: Offset, _ time: WallTime) {
+    let timeToLive = Int64(record.timeToLiveMilliseconds)
+    self.init(
+      bytes: TopicHeads.memory(ofValue: record.length), owner: KeyedHash.of(record.owner), offset: offset,
+      end: timeToLive == 0 ? .max : time.milliseconds &+ timeToLive)
   }
+
+  func exists(at time: WallTime) -> Bool { time.milliseconds < end }
 
   /// An owner that replaces the value of another one takes over all of its size.
   func growth(to new: Self) -> PendingValues.Growth {

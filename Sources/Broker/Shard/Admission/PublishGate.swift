@@ -81,8 +81,8 @@ public struct PublishGate {
   ///
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
-    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, lacksPredecessor: Bool = false,
-    isFromServer: Bool = false,
+    _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, expectsValue: Bool = false,
+    lacksPredecessor: Bool = false, isFromServer: Bool = false,
     at offset: Offset, time: WallTime,
     over state: inout ShardState
   ) -> Decision {
@@ -117,6 +117,9 @@ public struct PublishGate {
         newer.values.add(growth, for: record.owner)
         newer.last = offset
         note(key, at: offset, time)
+        if let removal = MessageRemoval(in: record) {
+          return .accept(previous: endsValue(removal, record, over: &state) ? removal.offset : .zero)
+        }
         // Edges may have the deleted messages in their caches. `previous` tells them the offset of the newest one.
         return .accept(previous: TopicChange(record)?.effect == .delete ? head : .zero)
       }
@@ -128,7 +131,8 @@ public struct PublishGate {
     let (index, isNew) = newer.heads.insert(topic, default: .zero)
     if isNew { newer.heads[at: index] = older.heads[topic] ?? state.topics.newest(topic) }
     let previous = newer.heads[at: index]
-    if let expectedHead, expectedHead != previous {
+    let lacksValue = expectsValue ? !currentValue(topic, over: &state).exists(at: time) : false
+    if let expectedHead, expectedHead != previous || lacksValue {
       if isNew { newer.heads.remove(topic) }
       return .headMoved(previous)
     }
@@ -159,7 +163,7 @@ public struct PublishGate {
     if record.flags.contains(.clear) {
       newer.values.clear(topic)
     } else if record.flags.contains(.retain) {
-      newer.values.set(record)
+      newer.values.set(record, at: offset, time)
     }
     newer.last = offset
     if record.flags.contains(.close) { newer.closed.set(topic, true) }
@@ -216,6 +220,16 @@ public struct PublishGate {
     if let pending = newer.values.values[topic] ?? older.values.values[topic] { return pending }
     guard let stored = state.topics.retainedValue(topic) else { return PendingValues.Value() }
     return withExtendedLifetime(stored) { PendingValues.Value(stored.recordView) }
+  }
+
+  /// Whether a client that keeps the topic's current value must drop it at this removal; see `RecordView.isDeletion`.
+  @inline(never) private mutating func endsValue(
+    _ removal: MessageRemoval, _ record: RecordView, over state: inout ShardState
+  ) -> Bool {
+    let value = currentValue(record.topic, over: &state)
+    guard value.offset == removal.offset else { return record.removesClear && value.bytes == 0 }
+    newer.values.clear(record.topic)
+    return true
   }
 
   /// The memory that the record adds, or nil if there is no room for it.

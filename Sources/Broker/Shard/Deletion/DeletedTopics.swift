@@ -127,6 +127,24 @@ public struct DeletedTopics {
     return .zero
   }
 
+  /// The offsets at which a topic was deleted, within a range of the log. The filter has no wildcard.
+  ///
+  /// Each comparison takes one of the `steps`. Deletions can be missing, but each result is certain.
+  func deletions(of topic: Filter, after start: Offset, upTo end: Offset, steps: inout Int) -> [Offset] {
+    let pattern = topic.bytes.withUnsafeBytes { Pattern($0) }
+    guard pattern.levels.count < Self.levels, let bound = newestByPrefix[pattern.prefixKey], bound.cause > start else {
+      return []
+    }
+    var found: [Offset] = []
+    for page in pages[..<pages.lowerBound { $0[0].last <= bound.last }].reversed() where steps > 0 {
+      steps -= page.count
+      for entry in page where entry.cause > start && entry.cause <= end && pattern.matches(entry) {
+        found.append(entry.cause)
+      }
+    }
+    return found
+  }
+
   mutating func add(_ entry: Entry) {
     for key in Self.keys(of: entry) {
       let old = newestByPrefix[key] ?? (last: .zero, cause: .zero)

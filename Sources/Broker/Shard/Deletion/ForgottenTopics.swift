@@ -14,6 +14,13 @@ struct ForgottenTopics {
     var last: Offset
   }
 
+  enum Hashing {
+    /// The same on all nodes, for a table that snapshots contain.
+    case stable
+    /// With this process's secret key, for a table that stays in memory.
+    case keyed
+  }
+
   static let bucketCount = 512
   /// The table then takes 2 MiB.
   static let largestBucket = 256
@@ -24,10 +31,13 @@ struct ForgottenTopics {
   private(set) var buckets: [[Entry]] = []
   /// Topics that are not in the table can have had messages up to here.
   var unknownUpTo = Offset.zero
+  private let hashing: Hashing
+
+  init(hashing: Hashing = .stable) { self.hashing = hashing }
 
   mutating func add(_ topic: UnsafeRawBufferPointer, endingAt last: Offset) {
-    add(Entry(hash: Self.hash(ofTopic: topic), last: last))
-    for prefix in Self.prefixes(of: topic) { add(Entry(hash: Self.hash(ofPrefix: prefix), last: last)) }
+    add(Entry(hash: hash(ofTopic: topic), last: last))
+    for prefix in Self.prefixes(of: topic) { add(Entry(hash: hash(ofPrefix: prefix), last: last)) }
   }
 
   mutating func add(_ entry: Entry) {
@@ -48,13 +58,13 @@ struct ForgottenTopics {
   func lastMessage(matching filter: Filter) -> Offset {
     filter.bytes.withUnsafeBytes { text in
       guard let wildcard = text.firstIndex(where: { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }) else {
-        return last(for: Self.hash(ofTopic: text))
+        return last(for: hash(ofTopic: text))
       }
       let literal = text.slice(0..<wildcard)
-      let below = last(for: Self.hash(ofPrefix: Self.prefixes(of: literal).last ?? literal))
+      let below = last(for: hash(ofPrefix: Self.prefixes(of: literal).last ?? literal))
       guard wildcard > 0, text.bytes.byte(at: wildcard) == UInt8(ascii: "#") else { return below }
       // `a/#` also matches `a`.
-      return max(below, last(for: Self.hash(ofTopic: text.slice(0..<wildcard - 1))))
+      return max(below, last(for: hash(ofTopic: text.slice(0..<wildcard - 1))))
     }
   }
 
@@ -70,9 +80,15 @@ struct ForgottenTopics {
     return [name.slice(0..<0)] + ends.map { name.slice(0..<$0 + 1) }
   }
 
-  // Snapshots contain these hashes, so they must never change.
-  private static func hash(ofTopic name: UnsafeRawBufferPointer) -> UInt64 { StableHash.of(name, seed: 1) }
-  private static func hash(ofPrefix prefix: UnsafeRawBufferPointer) -> UInt64 { StableHash.of(prefix, seed: 2) }
+  // Snapshots contain the stable hashes, so those must never change.
+  private func hash(ofTopic name: UnsafeRawBufferPointer) -> UInt64 {
+    hashing == .stable ? StableHash.of(name, seed: 1) : KeyedHash.of(name, scope: 1)
+  }
+
+  private func hash(ofPrefix prefix: UnsafeRawBufferPointer) -> UInt64 {
+    hashing == .stable ? StableHash.of(prefix, seed: 2) : KeyedHash.of(prefix, scope: 2)
+  }
+
   private static func bucket(of hash: UInt64) -> Int { Int(hash % UInt64(bucketCount)) }
 }
 

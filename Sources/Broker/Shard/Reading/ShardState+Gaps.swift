@@ -11,6 +11,8 @@ public struct ScannedPage {
   /// All messages that match and can be read, after `cursor` and up to `upTo`.
   let pieces: [Bytes]
   let upTo: Offset
+  /// Whether the reader gets every deletion after its cursor as an event.
+  public var namesAllDeletions = false
 
   public init(filters: [Filter], after cursor: Offset, known: Offset, pieces: [Bytes], upTo: Offset) {
     self.filters = filters
@@ -33,11 +35,6 @@ extension ShardState {
     max(expiry.expiredUpTo, forgottenUpTo, visibility.deletedTopics.newest, gapMarks.newest)
   }
 
-  /// See `ReadReply.Page.hidesChange`.
-  public func hidesChange(matching filters: [Filter], after cursor: Offset) -> Bool {
-    hiddenChanges.hasAny(matching: filters, after: cursor)
-  }
-
   /// The gap with which the page must begin. `trimmed` is set by a replica that lacks the beginning of the page,
   /// because it has freed a full disk without an entry in the log.
   public func gap(before page: ScannedPage, trimmedUpTo trimmed: Offset = .zero) -> ReadGap? {
@@ -47,12 +44,14 @@ extension ShardState {
     var reason: ReadGap.Reason = search.hasRestore ? .restored : .deleted
     var named: [Filter] = []
     var lastLost = page.cursor
+    var hasOnlyDeletions = true
     for (index, filter) in page.filters.enumerated() {
       let lastExpired = max(trimmed, search.lastExpired(matching: filter))
       let last = max(lastExpired, deleted[index], marked[index])
       guard last > page.cursor else { continue }
       named.append(filter)
       lastLost = max(lastLost, last)
+      if max(lastExpired, marked[index]) > page.cursor { hasOnlyDeletions = false }
       // A mark must not hide an expiry, because readers of durable streams look only for that reason.
       if lastExpired > page.cursor, deleted[index] <= page.cursor { reason = .expired }
     }
@@ -62,9 +61,11 @@ extension ShardState {
     let isCountable =
       reason == .expired && end == lastLost && trimmed == .zero && expiry.hasOnlyOneStart
       && marked.allSatisfy { $0 == .zero }
-    return ReadGap(
+    var gap = ReadGap(
       reason: reason, from: page.cursor, to: end, skipped: isCountable ? search.count(upTo: end) : nil,
       filters: named.count == page.filters.count ? [] : named)
+    gap.isExplained = page.namesAllDeletions && hasOnlyDeletions
+    return gap
   }
 }
 
@@ -94,7 +95,7 @@ private struct LossSearch {
     guard !losses.isEmpty else { return }
     for piece in page.pieces {
       piece.withUnsafeBytes { bytes in
-        for record in RecordSequence(trusting: bytes) {
+        for record in RecordSequence(trusting: bytes) where !record.isSilent {
           // A message that has expired since it was read says nothing about those after it.
           previous.insert(record.topic, default: state.isHidden(record) ? Offset(.max) : record.previous)
         }

@@ -61,7 +61,7 @@ extension Problem {
         .preconditionFailed,
         head == .zero
           ? "If-Match does not match, because the topic has no messages yet. Read the topic again before you retry."
-          : "If-Match does not match the topic's newest offset, which is \(head). Read the topic again before you retry."
+          : "If-Match does not match the topic's newest offset, which is \(head), or the value that you read has expired. Read the topic again before you retry."
       )
     case .predecessorMissing:
       self.init(

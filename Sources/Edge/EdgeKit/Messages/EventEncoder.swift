@@ -1,10 +1,11 @@
 public import Core
 public import Reading
+internal import ShardAPI
 
 /// The wire format of messages, see `Registry.addFormat`.
 public struct EventFormat: Hashable, Sendable {
   package let index: UInt8
-  /// Whether the client keeps a copy of current values. It is told when that copy may be stale, see
+  /// Whether the client keeps a copy of its topics. It gets deletions as events, see `RecordView.isDeletion`, or else
   /// `EventEncoder.appendStale`. Its subscription outlasts closed topics, which can still be deleted.
   public var followsValues = false
   package private(set) var selection: MessageSelection?
@@ -28,7 +29,9 @@ public struct EventFormat: Hashable, Sendable {
     return format
   }
 
-  @inline(__always) package func includes(_ record: RecordView) -> Bool { selection?.accepts(record) ?? true }
+  @inline(__always) package func includes(_ record: RecordView) -> Bool {
+    (followsValues || !record.isSilent) && (selection?.accepts(record) ?? true)
+  }
 }
 
 /// Chooses among the messages that match a subscriber's filters, for a protocol whose rules filters cannot express.
@@ -111,10 +114,20 @@ public enum EventKind {
   case cleared
   /// No message follows in this topic.
   case closed
+  /// The topic was deleted, with its messages and its current value.
+  case deleted
+  /// A message was removed, and the topic has no current value now.
+  case removed
 
   /// The event type, unless the publisher chooses it.
   public var reservedType: StaticString? {
-    self == .cleared ? EventType.cleared : self == .closed ? EventType.closed : nil
+    switch self {
+    case .message, .currentValue: nil
+    case .cleared: EventType.cleared
+    case .closed: EventType.closed
+    case .deleted: EventType.deleted
+    case .removed: EventType.removed
+    }
   }
 }
 
@@ -127,6 +140,7 @@ extension RecordSpan {
     let flags = flags
     if !flags.contains(.noMessage) { body(flags.contains(.clear) ? .cleared : isCurrent ? .currentValue : .message) }
     if flags.contains(.close), !isCurrent { body(.closed) }
+    if view.isSilent, view.isDeletion { body(MessageRemoval(in: view) == nil ? .deleted : .removed) }
   }
 }
 

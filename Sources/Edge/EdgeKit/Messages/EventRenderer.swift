@@ -120,6 +120,13 @@ public final class EventRenderer {
     if MessageProperties.areIn(record.view), kind != .closed || flags.contains(.noMessage) {
       json.members(ofPropertiesIn: record.view)
     }
+    if kind == .removed, let removal = MessageRemoval(in: record.view) {
+      let position = shardMap.position(shard, removal.offset).description
+      json.object("properties") { json in
+        json.member("removed", position)
+        json.member("cleared", "true")
+      }
+    }
     if let type = kind.reservedType { return json.plainText("type") { $0.append(type) } }
     if !record.type.isEmpty { json.member("type", text: record.type) }
     if !record.contentType.isEmpty { json.member("datacontenttype", text: record.contentType) }
@@ -198,5 +205,6 @@ extension JSONBuilder {
     member("to", gap.to)
     if let skipped = gap.skipped { value("skipped") { $0.append(decimal: skipped) } }
     array("topics", of: gap.filters.map(\.description))
+    if gap.isExplained { member("explained", true) }
   }
 }

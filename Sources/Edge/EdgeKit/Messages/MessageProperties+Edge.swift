@@ -117,6 +117,7 @@ extension ClientCommands {
     complete.draft = message.draft
     complete.number = message.number
     complete.expectedHead = message.expectedHead
+    complete.expectsValue = message.expectsValue
     complete.predecessorKey = message.predecessorKey
     complete.continuesRequest = message.continuesRequest
     complete.endsRequest = message.endsRequest

@@ -12,6 +12,8 @@ public struct NewMessage: ~Copyable, ~Escapable {
   public var number: UInt32?
   /// The message is stored only if this is the newest offset of its topic.
   public var expectedHead: Offset?
+  /// See `PublishEntry.expectsValue`.
+  public var expectsValue = false
   /// The message is stored only if its topic has one of the same publisher with this idempotency key.
   public var predecessorKey: Bytes?
   /// The shard stores the messages of one request together or not at all. Only the last one has a result.
@@ -113,6 +115,8 @@ public enum EventType {
   public static let reserved: StaticString = "tidings."
   public static let cleared: StaticString = "tidings.cleared"
   public static let closed: StaticString = "tidings.closed"
+  /// The topic was deleted. Only subscribers whose format `followsValues` get it.
+  public static let deleted: StaticString = "tidings.deleted"
   public static let interrupted: StaticString = "tidings.interrupted"
   /// Its property `removed` has the position of a message that was removed from the topic.
   public static let removed: StaticString = "tidings.removed"

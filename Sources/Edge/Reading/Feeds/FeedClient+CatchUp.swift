@@ -63,9 +63,9 @@ extension FeedClient {
     let ticket = nextTicket()
     readsSince = readsSince ?? now
     let bytes = catchUp!.beginRead(ticket, limits, among: feeds, at: now)
-    return ShardRequest(
-      edge: edge, ticket: ticket,
-      .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: bytes)))
+    var read = ReadRequest(filters: filters, start: .after(upTo), maximumBytes: bytes)
+    read.wantsDeletions = true
+    return ShardRequest(edge: edge, ticket: ticket, .read(read))
   }
 
   public enum CatchUpStep: Sendable {

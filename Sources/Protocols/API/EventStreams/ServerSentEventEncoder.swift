@@ -101,7 +101,7 @@ final class ServerSentEventEncoder: EventEncoder {
       buffer.append("data: ")
       renderer.appendEvent(kind, record, shard, into: &buffer)
       buffer.append("\n\n")
-    } else if kind == .closed {
+    } else if kind == .closed || kind == .deleted || kind == .removed {
       SSEEncoder.append(data: record.topic, into: &buffer)
     } else if record.flags.contains(.text) || record.payload.isEmpty {
       SSEEncoder.append(data: record.payload, into: &buffer)

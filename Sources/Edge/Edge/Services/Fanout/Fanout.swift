@@ -217,7 +217,6 @@ final class Fanout {
   func deliver(_ record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) {
     let wallTime = time(of: record, shard, now: now, wallTime: wallTime)
     if record.isSilent {
-      if record.hidesChange(at: wallTime) { reportHiddenChange(by: record, shard) }
       if TopicChange(record)?.effect == .delete {
         feeds[shard.index].deleteMessages(of: record.topic, upTo: record.previous)
         hasDeletions = true
@@ -226,7 +225,7 @@ final class Fanout {
         removedMessages.append(Position(shard, removal.offset))
         hasDeletions = true
       }
-      return feeds[shard.index].advance(to: record.offset)
+      guard record.isDeletion else { return feeds[shard.index].advance(to: record.offset) }
     }
     let closed = record.flags.contains(.close) ? Filter(Topic(trusting: Bytes(copying: record.topic))) : nil
     if let closed {
@@ -262,8 +261,10 @@ final class Fanout {
     _ record: RecordView, _ shard: ShardID, after before: Offset, closed: Filter?, _ isOverloaded: Bool, now: Instant,
     wallTime: WallTime
   ) {
+    let isDeletion = record.isSilent
     for index in matched {
       guard let audience = audiences[Int(index)], audience.lastRecord != recordNumber else { continue }
+      if isDeletion, !audience.format.followsValues { continue }
       audience.lastRecord = recordNumber
       let shardIndex = Int(audience.shardIndices[shard.index])
       if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }

@@ -130,6 +130,7 @@ final class PublishingService {
       ticket: ticket, length: 0, expectedHead: message.expectedHead,
       wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest,
       isFromServer: hasOwner && isServer())
+    entry.expectsValue = message.expectsValue
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {

@@ -183,7 +183,7 @@ extension Connection: ReaderClient {
 
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader else { return false }
-    if isBeyondEnd(record, cursors.shard, of: reader) { return true }
+    if isBeyondEnd(record, cursors.shard, of: reader) || (record.isSilent && !reader.followsValues) { return true }
     if reader.replay?.admit(record) == false {
       reader.noteResponse(hasRoom: false)
       return false

@@ -39,7 +39,8 @@ extension Connection {
     let shard = cursors.shard
     guard release(reader, { $0.first(before: record.offset, of: shard) }) else { return false }
     guard wantsNewest else { return deliverNow(record, cursors, reader) }
-    let isReplaceable = !record.flags.contains(.close) && reader.interest(in: record.topic) == .newest
+    let isReplaceable =
+      record.flags.isDisjoint(with: [.close, .noMessage]) && reader.interest(in: record.topic) == .newest
     return collect(
       MessageQueue.Message(Bytes(copying: record.encoded), shard, offset: record.offset, isReplaceable: isReplaceable),
       reader)

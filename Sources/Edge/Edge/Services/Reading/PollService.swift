@@ -52,6 +52,7 @@ final class Poll {
     if let earlier = result.gap {
       gap.from = earlier.from
       gap.reason = earlier.reason
+      gap.isExplained = gap.isExplained && earlier.isExplained
       gap.filters = (earlier.filters + gap.filters).distinct
       gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
     }

@@ -23,8 +23,10 @@ extension ReadingService {
   private func ask(for read: LogReader.Read, _ ticket: Ticket, mayShare: Bool, _ connection: Connection)
     -> ReadReply.Page?
   {
+    let wantsDeletions = connection.reader?.followsValues == true
     if mayShare, case .after(let offset) = read.start, !read.isProbe, read.filters.count <= RequestLimits.filters {
-      let key = SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known)
+      let key = SharedReads.Key(
+        shard: read.shard, after: offset, filters: read.filters, known: read.known, wantsDeletions: wantsDeletions)
       switch sharedReads.lookUp(to: key, ticket, in: fanout.feedClients, at: now) {
       case .mustRead: break
       case .pending:
@@ -36,8 +38,9 @@ extension ReadingService {
       }
     }
     counters.reads += 1
-    let request = ReadRequest(
+    var request = ReadRequest(
       filters: read.filters, start: read.start, maximumBytes: read.maximumBytes, known: read.known)
+    request.wantsDeletions = wantsDeletions
     ask(read.shard, ShardRequest(edge: id, ticket: ticket, account: connection.account.id, .read(request)))
     return nil
   }

@@ -16,6 +16,7 @@ struct SharedReads {
     var after: Offset
     var filters: [Filter]
     var known = Offset.zero
+    var wantsDeletions = false
   }
 
   private struct CachedPage {
