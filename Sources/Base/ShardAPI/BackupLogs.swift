@@ -38,6 +38,8 @@ public struct BackupLogs: Coded {
   public var ancestors: [ClusterID]
   /// See `ClusterSettings.restoredAt`.
   public var restoredAt: WallTime?
+  /// See `ClusterSettings.hasMetLivingOwner`.
+  public var hasMetLivingOwner = false
   public var level: FormatLevel
   public var shardMap: ShardMap
   /// The node's time before it asked the shards.
@@ -69,6 +71,7 @@ public struct BackupLogs: Coded {
           end: Offset(c.number($0.end.value)), hasMore: c.flag($0.hasMore), isBehind: c.flag($0.isBehind))
       })
     answer.restoredAt = c.added(1, restoredAt, blank: .blank) { c.value($0) }
+    answer.hasMetLivingOwner = c.added(2, hasMetLivingOwner ? true : nil, blank: true) { $0 } ?? false
     return answer
   }
 }

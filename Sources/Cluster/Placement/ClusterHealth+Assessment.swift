@@ -136,12 +136,21 @@ struct HealthAssessment {
 
   // MARK: Describing the problems
 
-  var reasons: [String] { brokerReasons + shardReasons }
+  var reasons: [String] { releaseReasons + brokerReasons + shardReasons }
+
+  private var releaseReasons: [String] {
+    Set(nodes.compactMap(\.otherRelease)).sorted().map { release in
+      let some = Set(nodes.filter { $0.otherRelease == release }.map(\.id))
+      let verb = some.count == 1 ? "runs" : "run"
+      return
+        "\(names(some)) \(verb) another release, \(release), without a link to this node; run the same release on all nodes"
+    }
+  }
 
   private var brokerReasons: [String] {
     let everyLeaderIsHeard = leaderless.isEmpty && unreported.isEmpty && silentLeaders.isEmpty
     var reasons: [String] = []
-    for node in nodes where node.isBroker {
+    for node in nodes where node.isBroker && node.otherRelease == nil {
       // A dead broker is not a problem any longer once others have replaced its replicas.
       let isMissed = !everyLeaderIsHeard || currentVoters.contains(node.id)
       switch node.state {
@@ -251,7 +260,10 @@ struct HealthAssessment {
     if let cause = diskCause(of: shards) { return cause }
     let voters = Set(shards.flatMap { byShard[$0].flatMap(\.voters) })
     let brokers = voters.isEmpty ? Set(nodes.filter { $0.isBroker && $0.state != .left }.map(\.id)) : voters
-    let missing = brokers.filter { !isResponding($0) }.map { states[$0]?.name ?? "broker \($0)" }.sorted()
+    let silent = brokers.filter { !isResponding($0) }
+    let stopped = silent.filter { states[$0]?.otherRelease == nil }
+    if stopped.isEmpty, !silent.isEmpty { return "too few brokers run the release of this node" }
+    let missing = stopped.map { states[$0]?.name ?? "broker \($0)" }.sorted()
     guard missing.isEmpty else {
       return "too few brokers answer; start \(missing.joined(separator: " or ")); if the data is gone for good, see"
         + " 'If most brokers are lost' in docs/operate/backup.md"

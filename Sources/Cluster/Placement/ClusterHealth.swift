@@ -103,10 +103,13 @@ public struct NodeView: Sendable, Hashable {
   public var health: BrokerHealth
   /// False for a broker that has not run since the observer started, but that a shard still lists.
   public var wasSeen: Bool
+  /// Set for a node that runs another release than the observer, and that answers gossip but sends no reports.
+  public var otherRelease: String?
 
   public init(
     id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [],
-    unsteady: [NodeID] = [], health: BrokerHealth = BrokerHealth(), wasSeen: Bool = true
+    unsteady: [NodeID] = [], health: BrokerHealth = BrokerHealth(), wasSeen: Bool = true,
+    otherRelease: String? = nil
   ) {
     self.id = id
     self.name = name
@@ -116,6 +119,7 @@ public struct NodeView: Sendable, Hashable {
     self.unsteady = unsteady
     self.health = health
     self.wasSeen = wasSeen
+    self.otherRelease = otherRelease
   }
 }
 

@@ -98,6 +98,7 @@ enum Backup {
           ancestors: edge.clusterSettings.predecessors, level: edge.clusterSettings.level,
           shardMap: edge.shardMap, time: time, logs: logs)
         answer.restoredAt = edge.clusterSettings.restoredAt
+        answer.hasMetLivingOwner = edge.clusterSettings.hasMetLivingOwner
         request.respond(.ok, type: "application/octet-stream", answer.encodedWithinLimits())
       }
     }

@@ -66,10 +66,9 @@ public enum ClusterStatus {
     case "current": return ["  backup: current, in \(place)\(hole)"]
     case "behind":
       let cause = backup["reaches"]?.string == nil ? ", and has nothing of this cluster yet" : ""
-      return [
-        "  warning: the backup in \(place) is behind since \(since)\(cause)",
-        "    see 'If the backup is behind' in docs/operate/backup.md",
-      ]
+      let error = backup["error"]?.string == nil ? [] : ["    backup error: \(text(backup, "error"))"]
+      let warning = "  warning: the backup in \(place) is behind since \(since)\(cause)\(hole)"
+      return [warning] + error + ["    see 'If the backup is behind' in docs/operate/backup.md"]
     default: return ["  backup: none"]
     }
   }

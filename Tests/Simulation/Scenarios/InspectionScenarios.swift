@@ -31,16 +31,39 @@ struct InspectionScenarios {
       cluster.request("GET", "/v1/events?consumer=idle&topic=h/late&ack=explicit", to: cluster.machines[0])
       try cluster.wait(.seconds(1))
       try cluster.require(200, "POST", "/v1/topics/h/late", body: "x")
-      cluster.brokers[0].disk.foreignBytes += cluster.brokers[0].disk.freeBytes / 2
       try cluster.wait(.seconds(62))
       let lines = try cluster.require(200, "GET", "/metrics").text.split(separator: "\n")
       func largest(_ name: String) -> Double {
         lines.filter { $0.hasPrefix(name) }.compactMap { Double($0.split(separator: " ")[1]) }.max() ?? 0
       }
       #expect(["consumer", "group"].allSatisfy { (50...63).contains(largest("tidings_\($0)_lag_seconds")) })
-      // Half of the space went in about a minute.
-      #expect((30...80).contains(largest("tidings_disk_full_in_seconds")))
       #expect(try cluster.list("/v1/cluster/history").count == 7)
+    }
+  }
+
+  @Test("One large write of another program gives no forecast of a full disk, but steady writing does")
+  func diskForecast() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      func fullIn() throws -> Double {
+        let lines = try cluster.require(200, "GET", "/metrics").text.split(separator: "\n")
+        let line = try #require(lines.first { $0.hasPrefix("tidings_disk_full_in_seconds") })
+        return try #require(Double(line.split(separator: " ")[1]))
+      }
+      let disk = cluster.brokers[0].disk
+      try cluster.wait(.seconds(15))
+      disk.foreignBytes += disk.freeBytes / 2
+      for _ in 0..<5 {
+        try cluster.wait(.seconds(30))
+        #expect(try fullIn() == .infinity)
+      }
+      // At this rate, the space lasts for 1,000 s.
+      let step = disk.freeBytes / 200
+      for _ in 0..<30 {
+        disk.foreignBytes += step
+        try cluster.wait(.seconds(5))
+      }
+      let seconds = try fullIn()
+      #expect(seconds > 100 && seconds < 1000)
     }
   }
 

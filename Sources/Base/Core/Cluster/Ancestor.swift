@@ -66,6 +66,7 @@ extension ClusterSettings {
     replacedCount = replacingParent ? min(replacedCount + 1, Ancestor.maximumCount) : 0
     // A successor is expected to have a backup too, but the parent's backup has nothing of it.
     record(backup: replacingParent ? backup.map { BackupRecord(place: $0.place, .awaited(since: time)) } : nil)
+    record(hasMetLivingOwner: false)
   }
 
   public var isCopy: Bool { restoredAt != nil && replacedCount == 0 }

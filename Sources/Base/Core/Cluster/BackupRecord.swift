@@ -17,8 +17,13 @@ public struct BackupRecord: Hashable, Sendable {
     public var reaches: WallTime?
     /// Whether the backup has got a hole since the last report.
     public var hasNewHole: Bool
+    /// The error that keeps the command from working.
+    public var error: String?
+    /// Whether the command has found the place's owner running; see `ClusterSettings.hasMetLivingOwner`.
+    public var hasMetLivingOwner = false
 
-    public init(place: String, reaches: WallTime?, hasNewHole: Bool = false) {
+    public init(place: String, reaches: WallTime?, hasNewHole: Bool = false, error: String? = nil) {
+      self.error = error
       self.place = place
       self.reaches = reaches
       self.hasNewHole = hasNewHole
@@ -26,6 +31,7 @@ public struct BackupRecord: Hashable, Sendable {
   }
 
   public static let maximumPlaceBytes = 1024
+  public static let maximumErrorBytes = 1024
   /// The record moves on in steps of this size. Each step is an entry in the log, which the backup has to copy.
   public static let step = TimeSpan.seconds(60)
   /// A backup is behind if its record is older than this. That leaves 40 s for a late report.
@@ -37,6 +43,8 @@ public struct BackupRecord: Hashable, Sendable {
   public private(set) var place: String
   public private(set) var progress: Progress
   public private(set) var lastHole: WallTime?
+  /// Why the backup is behind, if its command has said so.
+  public private(set) var error: String?
 
   public init(place: String, _ progress: Progress) {
     self.place = place
@@ -64,16 +72,22 @@ public struct BackupRecord: Hashable, Sendable {
 
   /// The record after a report. Most reports leave it as it is.
   ///
-  /// A backup in another place takes over the record only if that backup is current and the recorded one is not. So two
-  /// commands do not take turns.
+  /// A command with a wrong place or a wrong key must not make a good backup look broken. So an error counts only while
+  /// the backup is behind. Another place takes over the record only if it is current and the recorded one is not, or if
+  /// the recorded place has had nothing but errors.
   public static func after(_ report: Report, to old: BackupRecord?, at now: WallTime) -> BackupRecord {
     let reported = BackupRecord(place: report.place, report.reaches.map(Progress.reaches) ?? .awaited(since: now))
     var record = old ?? reported
     let catchesUp = reported.isCurrent(at: now) && !record.isCurrent(at: now)
-    guard record.place == report.place else { return catchesUp ? reported : record }
+    if record.place != report.place {
+      let hasOnlyFailed = record.error != nil && record.progress == .awaited(since: record.time)
+      guard catchesUp || hasOnlyFailed else { return record }
+      record = BackupRecord(place: report.place, record.progress)
+    }
     let hasMovedOn = report.reaches.map { milliseconds(record.time, until: $0) >= step.milliseconds } == true
     if catchesUp || hasMovedOn { record.progress = reported.progress }
     if report.hasNewHole { record.lastHole = now }
+    record.error = record.isCurrent(at: now) ? nil : report.error
     return record
   }
 }
@@ -86,6 +100,7 @@ extension BackupRecord: Coded {
     let isAwaited = c.flag(progress == .awaited(since: time))
     var record = BackupRecord(place: found.place, isAwaited ? .awaited(since: found.time) : .reaches(found.time))
     record.lastHole = c.optional(lastHole)
+    record.error = c.added(1, error, blank: "") { c.text($0, atMost: Self.maximumErrorBytes) }
     return record
   }
 }
@@ -94,8 +109,11 @@ extension BackupRecord.Report: Coded {
   public static let blanks = [Self(place: "", reaches: nil)]
 
   public func coded(by c: Coder) -> Self {
-    Self(
+    var report = Self(
       place: c.text(place, atMost: BackupRecord.maximumPlaceBytes), reaches: c.optional(reaches),
-      hasNewHole: c.flag(hasNewHole))
+      hasNewHole: c.flag(hasNewHole),
+      error: c.optional(error, blank: "") { c.text($0, atMost: BackupRecord.maximumErrorBytes) })
+    report.hasMetLivingOwner = c.flag(hasMetLivingOwner)
+    return report
   }
 }

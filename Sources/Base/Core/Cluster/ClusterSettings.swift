@@ -72,8 +72,11 @@ public struct ClusterSettings: Hashable, Sendable {
   public var edgeTimeout = ClusterSettings.edgeTimeoutRange.lowerBound
   /// Nil if the cluster has never had a continuous backup, or if an operator has ended it.
   public private(set) var backup: BackupRecord?
-  /// Counts the changes of `backup`. They leave `version` as it is. Otherwise an operator who takes a minute to confirm a
-  /// change would be told that another change came first.
+  /// Whether the backup of this restored cluster has found the cluster that it replaces still running. This cluster is
+  /// then probably a rehearsal, so it takes over a place only with `--force`, even if the owner falls silent later.
+  public private(set) var hasMetLivingOwner = false
+  /// Counts the changes of the two fields above. They leave `version` as it is. Otherwise an operator who takes a minute
+  /// to confirm a change would be told that another change came first.
   private var backupVersion: UInt64 = 0
   /// The clusters from which this one was restored, the parent first. Only a restore changes the list.
   public var ancestors: [Ancestor] = []
@@ -110,10 +113,17 @@ public struct ClusterSettings: Hashable, Sendable {
     backupVersion &+= 1
   }
 
+  public mutating func record(hasMetLivingOwner new: Bool) {
+    guard new != hasMetLivingOwner else { return }
+    hasMetLivingOwner = new
+    backupVersion &+= 1
+  }
+
   /// These settings with the record of the backup that `other` has.
   public func withBackup(of other: ClusterSettings) -> ClusterSettings {
     var settings = self
     (settings.backup, settings.backupVersion) = (other.backup, other.backupVersion)
+    settings.hasMetLivingOwner = other.hasMetLivingOwner
     return settings
   }
 
@@ -187,6 +197,7 @@ extension ClusterSettings: Coded {
     let usualTimeout = Self.edgeTimeoutRange.lowerBound
     settings.edgeTimeout =
       c.added(7, edgeTimeout == usualTimeout ? nil : edgeTimeout, blank: .zero, time) ?? usualTimeout
+    settings.hasMetLivingOwner = c.added(8, hasMetLivingOwner ? true : nil, blank: true) { $0 } ?? false
     settings.unknownAdditions = c.unknownAdditions(unknownAdditions, atMost: Self.maximumAddedBytes)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
     c.require(

@@ -106,6 +106,8 @@ public struct JournalLog: ~Copyable, Sendable {
   public var next: Offset { segments[segments.count - 1].last.next }
   /// The size of all stored entries in bytes.
   public var retainedBytes: Int { segments.reduce(0) { $0 + $1.end } }
+  /// The disk space that the active segment has taken in advance, beyond `retainedBytes`.
+  public var preallocatedBytes: Int { segments.last.map { max(0, $0.reserved - $0.end) } ?? 0 }
   /// The part of `retainedBytes` that erasing can release although no message was deleted.
   public var bookkeepingBytes: Int { segments.reduce(0) { $0 + $1.sizes.bookkeeping } }
   public var segmentCount: Int { segments.count }

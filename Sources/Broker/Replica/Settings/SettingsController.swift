@@ -89,18 +89,24 @@ final class SettingsController {
       change(to: new.withBackup(of: store.cluster), then: reply)
     case .read, .change: reply(.success(SettingsAnswer(settings: store.cluster)))
     case .reportBackup(let report):
-      record(backup: BackupRecord.after(report, to: store.cluster.backup, at: role.time), then: reply)
-    case .endBackup: record(backup: nil, then: reply)
+      var new = store.cluster
+      new.record(backup: BackupRecord.after(report, to: store.cluster.backup, at: role.time))
+      if report.hasMetLivingOwner { new.record(hasMetLivingOwner: true) }
+      recordBackup(of: new, then: reply)
+    case .endBackup:
+      var new = store.cluster
+      new.record(backup: nil)
+      recordBackup(of: new, then: reply)
     }
   }
 
-  private func record(backup: BackupRecord?, then reply: @escaping (Result<SettingsAnswer, ShardError>) -> Void) {
-    guard backup != store.cluster.backup else { return reply(.success(SettingsAnswer(settings: store.cluster))) }
+  private func recordBackup(
+    of new: ClusterSettings, then reply: @escaping (Result<SettingsAnswer, ShardError>) -> Void
+  ) {
+    guard new != store.cluster else { return reply(.success(SettingsAnswer(settings: store.cluster))) }
     guard !store.cluster.areUnknown else {
       return reply(.failure(.invalid("the settings are lost; give all of them with 'tidings settings apply FILE'")))
     }
-    var new = store.cluster
-    new.record(backup: backup)
     change(to: new, then: reply)
   }
 

@@ -52,6 +52,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var committed: Offset
   /// The size of the log on the disk.
   public var bytes: Int
+  /// The space that the log has taken in advance.
+  public var preallocatedBytes = 0
   /// The size of the entries that are not committed, or not on this replica's disk.
   public var pendingBytes: Int
   public var topics: Int

@@ -10,7 +10,7 @@ extension ShardReplica {
     ReplicaStatus(
       shard: store.shard, condition: condition, isServing: role.isServing, raft: role.group.status,
       unhealthyMembers: health.unhealthyMembers, first: store.log.first, committed: store.committed,
-      bytes: store.log.retainedBytes,
+      bytes: store.log.retainedBytes, preallocatedBytes: store.log.preallocatedBytes,
       pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: store.state.topics.count,
       retainedValues: store.state.topics.retainedCount, keys: store.state.keys.count, feeds: service.feeds.count,
       waitingReads: service.reader.waitingCount,

@@ -9,6 +9,7 @@ internal import Logging
 internal import Placement
 internal import Raft
 internal import Replica
+internal import Shard
 internal import ShardAPI
 internal import Wire
 
@@ -51,10 +52,27 @@ extension NodeLoop {
       clusterService?.shareReport(report)
       if plan.sharedState.history.isDue(at: loop.now) {
         let sample = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers).renderSample(at: loop.wallTime)
-        plan.sharedState.addToHistory(sample, freeBytes: plan.disk(at: loop.now)?.freeBytes, at: loop.now)
+        plan.sharedState.addToHistory(sample, at: loop.now)
+        forecastDisk(with: reports.flatMap(\.shards))
       }
       if statusNotifier.finishUpdate() { plan.sharedState.requestStatusPush() }
     }
+  }
+
+  private func forecastDisk(with shards: [ReplicaStatus]) {
+    guard var freeBytes = plan.disk?.freeBytes else { return }
+    let (settings, map) = (plan.settings.current, plan.shardMap)
+    var logBytes: [ShardID: Int] = [:]
+    var limits: [ShardID: DiskForecast.Limit] = [:]
+    for status in shards where status.shard.index < map.count {
+      let rules = RetentionRules(settings, for: status.shard, in: map)
+      limits[status.shard] = DiskForecast.Limit(bytes: rules.totalBytes, ageMilliseconds: rules.longestAgeMilliseconds)
+      logBytes[status.shard] = status.bytes
+      freeBytes += status.preallocatedBytes
+    }
+    var forecast = plan.sharedState.diskForecast
+    forecast.add(DiskForecast.Sample(at: loop.now, freeBytes: freeBytes, logBytes: logBytes), limits: limits)
+    plan.sharedState.setDiskForecast(forecast)
   }
 
   func collectStatus(then: @escaping (StatusPage) -> Void) { collectReports { [unowned self] in then(makeStatus($0)) } }

@@ -287,9 +287,9 @@ final class NodePlan: Sendable {
 
 extension NodePlan {
   /// The space that messages can use, and when it will be used up. Nil on a node that stores no shards.
-  func disk(at now: Instant) -> (freeBytes: Int, secondsUntilFull: Int?)? {
+  var disk: (freeBytes: Int, secondsUntilFull: Int?)? {
     guard let free = store?.directory.reserve.space.freeBytes else { return nil }
-    return (free, sharedState.history.secondsUntilFull(freeBytes: free, at: now))
+    return (free, sharedState.diskForecast.secondsUntilFull)
   }
 
   /// How many clients the node accepts now. It changes with the number of other nodes.
@@ -351,6 +351,7 @@ final class NodeSharedState: Sendable {
     var settledClock: NodeClock?
     var rulesFrom: String?
     var history = StatusHistory()
+    var diskForecast = DiskForecast()
     var health = OwnHealth()
   }
 
@@ -394,9 +395,10 @@ final class NodeSharedState: Sendable {
   var peers: PeerView { state.withLock { $0.peers } }
 
   var history: StatusHistory { state.withLock { $0.history } }
-  func addToHistory(_ json: Bytes, freeBytes: Int?, at now: Instant) {
-    state.withLock { $0.history.add(json, freeBytes: freeBytes, at: now) }
-  }
+  func addToHistory(_ json: Bytes, at now: Instant) { state.withLock { $0.history.add(json, at: now) } }
+
+  var diskForecast: DiskForecast { state.withLock { $0.diskForecast } }
+  func setDiskForecast(_ forecast: DiskForecast) { state.withLock { $0.diskForecast = forecast } }
 
   /// Why a node is not in a cluster yet, as a sentence.
   var formationStatus: String { state.withLock { $0.formationStatus } }

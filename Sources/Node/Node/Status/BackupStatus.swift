@@ -21,6 +21,7 @@ struct BackupStatus {
     json.member("reaches", orNull: reaches?.timestamp)
     json.member("behindSince", orNull: state == .behind ? record?.time.timestamp : nil)
     json.member("lastHole", orNull: record?.lastHole?.timestamp)
+    json.member("error", orNull: record?.error)
   }
 
   func writeMetrics(to writer: inout MetricsWriter) {

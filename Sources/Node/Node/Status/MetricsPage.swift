@@ -333,7 +333,7 @@ struct MetricsPage {
   }
 
   private func disk(_ writer: inout MetricsWriter) {
-    guard let disk = plan.disk(at: now) else { return }
+    guard let disk = plan.disk else { return }
     let health = plan.sharedState.health.reported
     writer.write(
       .gauge("tidings_disk_working", "0 while the disk hangs, or its reads or writes fail."),
@@ -345,7 +345,7 @@ struct MetricsPage {
       Double(health.syncTimes?.shortest.nanoseconds ?? 0) / 1e9)
     writer.write(.gauge("tidings_disk_free_bytes", "Disk space that messages can use."), disk.freeBytes)
     writer.write(
-      .gauge("tidings_disk_full_in_seconds", "Time until the disk is full, if it keeps filling as in the last hour."),
+      .gauge("tidings_disk_full_in_seconds", "Time until the disk is full despite the retention; +Inf beyond a week."),
       disk.secondsUntilFull.map { Double($0) } ?? .infinity)
   }
 

@@ -278,7 +278,7 @@ struct NodeReportBuilder {
         json.member("leader", shards.count { $0.isServing })
         json.member("follower", shards.count { !$0.isServing })
       }
-      if let disk = plan.disk(at: now) {
+      if let disk = plan.disk {
         json.object("disk") { json in
           json.member("free", disk.freeBytes)
           if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds) }

@@ -101,8 +101,12 @@ struct StatusPage {
         isBroker: member.map(\.isBroker) ?? (plan.store != nil), state: member?.status ?? .alive,
         unreachable: report.unreachable, unsteady: report.unsteady, health: report.health)
     }
-    let silent = membersWithoutReport.map {
-      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status, wasSeen: $0.wasSeen)
+    let silent = membersWithoutReport.map { member in
+      // Gossip works between all releases, so it shows a node that every link refuses.
+      let isRunning = member.status == .alive || member.status == .suspect
+      return NodeView(
+        id: member.node, name: member.name, isBroker: member.isBroker, state: member.status, wasSeen: member.wasSeen,
+        otherRelease: isRunning && member.version != TidingsNode.version ? member.version : nil)
     }
     return views + silent
   }

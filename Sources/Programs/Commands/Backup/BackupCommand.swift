@@ -22,14 +22,15 @@ enum BackupCommand {
       OptionDescription(
         "keep", "DURATION", default: "7d", "with --continuous: remove what is older, except for the newest base"),
       OptionDescription("metrics", "HOST:PORT", "with --continuous: serve /metrics for Prometheus at this address"),
-      OptionDescription(switch: "force", "with --continuous: take PLACE over even if its cluster is still running"),
+      OptionDescription(switch: "force", "let a restored cluster take PLACE over, even if the old one is running"),
       OptionDescription(switch: "verify", "only check the backup in PLACE, and say which moments it can restore"),
       OptionDescription("give-back", "CLUSTER", "only return PLACE to the cluster with this ID, after a takeover"),
       OptionDescription(switch: "end", "only tell the cluster that its continuous backup was stopped on purpose"),
     ] + BackupOptions.options + NodeConnection.options, operands: 0...1,
     notes: [
       BackupOptions.note,
-      "Each backup needs a PLACE of its own. A continuous backup goes on in its PLACE after a restart. With access control, you need the "
+      "Each backup needs a PLACE of its own. A continuous backup goes on in its PLACE after a restart, and a second one "
+        + "waits as a spare. With access control, you need the "
         + "permission 'backup' or 'admin'.",
     ],
     examples: [
@@ -43,10 +44,11 @@ enum BackupCommand {
     let modes = given(["continuous", "verify", "give-back", "end"])
     guard modes.count <= 1 else { throw UsageError("give either --\(modes[0]) or --\(modes[1])") }
     if arguments.has("continuous") { return try ContinuousBackup.run(arguments) }
-    if let option = given(["keep", "metrics", "force"]).first {
+    if let option = given(["keep", "metrics"] + (modes.isEmpty ? [] : ["force"])).first {
       throw UsageError("--\(option) is only for a continuous backup", hint: "add --continuous")
     }
-    if let cluster = arguments.text("give-back") { return try GiveBackCommand.run(arguments, to: cluster) }
+    if let cluster = arguments.text("give-back") { return try OwnerCommands.giveBack(arguments, to: cluster) }
+    if arguments.has("force") { return try OwnerCommands.takeOver(arguments) }
     if arguments.has("end") { return try end(arguments) }
     return try arguments.has("verify") ? VerifyCommand.run(arguments) : copyOnce(arguments)
   }

@@ -18,9 +18,11 @@ protocol BackupStore {
   func remove(_ name: String) throws(BackupError)
   /// The files whose names begin with `prefix` and lie between the two bounds, ordered by name.
   func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile]
-  /// Makes this process the only writer until it ends, if the store can do that. Returns false if another one is.
-  /// It can be called more than once, such as after the place was unmounted and mounted.
-  func lock() throws(BackupError) -> Bool
+  /// Makes this process the only writer until it ends, if the store can do that. It can be called more than once, such
+  /// as after the place was unmounted and mounted.
+  func lock() throws(BackupError) -> LogArchiver.Lock
+  /// Whether `create` is safe beside another writer. The file must exist with this content.
+  func refusesOverwriting(_ name: String, _ content: Bytes) throws(BackupError) -> Bool
 }
 
 struct StoredFile {
@@ -179,12 +181,15 @@ final class FolderStore: BackupStore {
     return files
   }
 
+  /// Only the process with the lock creates files.
+  func refusesOverwriting(_ name: String, _ content: Bytes) -> Bool { true }
+
   /// Also removes the temporary files that a killed writer has left.
-  func lock() throws(BackupError) -> Bool {
+  func lock() throws(BackupError) -> LogArchiver.Lock {
     if let lockFile {
       var (held, found) = (stat(), stat())
       let isFound = fstat(lockFile, &held) == 0 && stat("\(path)/lock", &found) == 0
-      if isFound, (held.st_dev, held.st_ino) == (found.st_dev, found.st_ino) { return true }
+      if isFound, (held.st_dev, held.st_ino) == (found.st_dev, found.st_ino) { return .own }
       close(lockFile)
       self.lockFile = nil
     }
@@ -195,7 +200,7 @@ final class FolderStore: BackupStore {
     guard lockf(descriptor, F_TLOCK, 0) == 0 else {
       defer { close(descriptor) }
       guard errno == EACCES || errno == EAGAIN else { throw Folder.failure("\(path)/lock", "locked") }
-      return false
+      return .foreign
     }
     lockFile = descriptor
     let own = [
@@ -205,7 +210,7 @@ final class FolderStore: BackupStore {
     for name in try Folder.list(path, where: { $0.hasSuffix(".new") && own.contains(where: $0.hasPrefix) }) ?? [] {
       try remove(name)
     }
-    return true
+    return .own
   }
 }
 

@@ -2,6 +2,7 @@ import OutgoingHTTP
 import Configuration
 import Core
 import HTTP
+import Restore
 import Terminal
 
 /// A backup in an S3-compatible store. libcurl signs the requests.
@@ -79,7 +80,12 @@ final class ObjectStore: BackupStore {
   }
 
   /// S3 has no locks. A second writer is found when `create` fails.
-  func lock() -> Bool { true }
+  func lock() -> LogArchiver.Lock { .unsupported }
+
+  /// Some stores accept `If-None-Match` and ignore it, so only an attempt tells.
+  func refusesOverwriting(_ name: String, _ content: Bytes) throws(BackupError) -> Bool {
+    try perform(.put, name, content, checksum: BackupManifest.checksum(of: content), ifAbsent: true).status == 412
+  }
 
   func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile] {
     var files: [StoredFile] = []

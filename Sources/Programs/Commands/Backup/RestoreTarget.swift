@@ -10,6 +10,8 @@ final class RestoreTarget {
   /// Gets the files of a surviving broker whose own directory is the target.
   static let keptName = DataDirectory.keptName
   private static let unfinishedName = DataDirectory.unfinishedName
+  /// The user that the packages create.
+  private static let serviceUser = "tidings"
   private static let stayingNames = ["lost+found", DataDirectory.lockName, InitRequest.fileName, unfinishedName]
 
   let path: String
@@ -70,10 +72,12 @@ final class RestoreTarget {
       return (all.filter(states.contains), all.filter { !states.contains($0) })
     }
     let (old, new) = (try names(in: path), try names(in: unfinished))
+    handOver(unfinished)
     isFinishing = true
     if isSource {
       let kept = "\(path)/\(Self.keptName)"
       try Folder.create(kept)
+      handOver(kept)
       for name in old.states + old.others { try move(name, from: path, to: kept) }
       Console.printNotice("\(kept) has the broker's old files; delete it when you have checked the new cluster")
     } else {
@@ -81,6 +85,32 @@ final class RestoreTarget {
     }
     for name in new.others + new.states { try move(name, from: unfinished, to: path) }
     try Folder.remove(unfinished)
+  }
+
+  /// If root restores into the directory of the node's user, that user must get the new files.
+  private func handOver(_ folder: String) {
+    var target = stat()
+    guard geteuid() == 0, stat(path, &target) == 0 else { return }
+    let (user, group) = (target.st_uid, target.st_gid)
+    guard user != 0 else {
+      guard folder == unfinished, getpwnam(Self.serviceUser) != nil else { return }
+      return Console.show(
+        warning: "only root can read \(path)",
+        hint: "for a node that runs as the user \(Self.serviceUser), run 'chown -R \(Self.serviceUser): \(path)'")
+    }
+    // A folder comes after its content, so that the user cannot replace anything in it with a link meanwhile.
+    func change(_ name: String) throws(BackupError) {
+      var file = stat()
+      guard lstat(name, &file) == 0 else { throw Folder.failure(name, "read") }
+      if file.st_mode & S_IFMT == S_IFDIR {
+        for child in try Folder.list(name) ?? [] { try change("\(name)/\(child)") }
+      }
+      guard lchown(name, user, group) == 0 else { throw Folder.failure(name, "given to the user \(user)") }
+    }
+    do throws(BackupError) {
+      try change(folder)
+      try change("\(path)/\(DataDirectory.lockName)")
+    } catch { Console.show(warning: "\(error)", hint: "before you start the node, run 'chown -R \(user) \(path)'") }
   }
 
   private func move(_ name: String, from source: String, to target: String) throws(BackupError) {

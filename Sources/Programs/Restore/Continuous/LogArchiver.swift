@@ -14,12 +14,13 @@ public import ShardAPI
 /// There is one way to recover. After any failure of the store or any surprise, the archiver drops what it has collected
 /// and starts again at `identifying`. So only one path decides who may write, and where the log continues.
 ///
-/// A log file is created only if its name is free. So two commands cannot both continue the log, and the command that
-/// was started later gives up:
+/// Several commands can run for one cluster. One writes, and the others are spares: they only read the sign of life,
+/// and start at `identifying` when it stops changing. That is a guess, because the writer may only be paused. But a log
+/// file is created only if its name is free, so a wrong guess does no harm. Whoever finds another's file becomes a spare:
 ///
 /// ```
-///   first command    log-41              finds log-42, writes log-43 at once
-///   second command           log-42                                            finds log-43, and exits
+///   first command    log-41   paused ···················   finds log-42, and becomes a spare
+///   second command   spare    no sign for 10 s    log-42   log-43
 /// ```
 public struct LogArchiver {
   /// What the shell must do next. Each request is answered with the event in its comment, or with `failed`.
@@ -32,6 +33,8 @@ public struct LogArchiver {
     case read(String)
     /// `written`.
     case write(String, Bytes, mayReplace: Bool)
+    /// `triedOverwriting`. Asks the store to create a file that exists, without changing its content.
+    case tryOverwriting
     /// `woke`, which may come early.
     case wait(until: Instant)
     case stop
@@ -46,8 +49,16 @@ public struct LogArchiver {
     case read(Bytes?)
     /// False if the file exists with another content.
     case written(Bool)
+    case triedOverwriting(wasRefused: Bool)
     /// A write that has failed can still have its effect, even later.
     case failed(String)
+  }
+
+  /// Who has the lock of a place.
+  public enum Lock {
+    case own, foreign
+    /// Only folders have a lock.
+    case unsupported
   }
 
   /// What a place contains.
@@ -56,9 +67,10 @@ public struct LogArchiver {
     let signOfLife: Bytes?
     let bases: [BaseName]
     let lastLog: UInt64?
+    let lock: Lock
 
-    public init(owner: Bytes?, signOfLife: Bytes?, bases: [BaseName], lastLog: UInt64?) {
-      (self.owner, self.signOfLife, self.bases, self.lastLog) = (owner, signOfLife, bases, lastLog)
+    public init(owner: Bytes?, signOfLife: Bytes?, bases: [BaseName], lastLog: UInt64?, lock: Lock) {
+      (self.owner, self.signOfLife, self.bases, self.lastLog, self.lock) = (owner, signOfLife, bases, lastLog, lock)
     }
   }
 
@@ -74,7 +86,10 @@ public struct LogArchiver {
     /// The place is taken over only if this cluster shows no sign of life.
     case watches(ClusterID)
     case tookOver(from: ClusterID)
-    case secondCommand(file: String)
+    /// Another command writes. This is repeated for each of its signs of life.
+    case waitsAsSpare
+    /// This command writes from now on.
+    case writes
     case failed(String)
   }
 
@@ -94,6 +109,26 @@ public struct LogArchiver {
     case storing(LogFollower, LogFile, backlogSince: Instant?)
     case checkingOwner(LogFollower)
     case checkingNextFile(LogFollower)
+    case readingSign
+    case tryingToOverwrite
+  }
+
+  private enum Role {
+    /// The place has not admitted this command yet.
+    case starting
+    /// Another command may be writing. After a restart, the sign of life is that of the command's own last run.
+    case waiting(LifeWatch)
+    case writing
+
+    mutating func note(_ sign: Bytes?, readDuring read: ClosedRange<Instant>) -> LifeWatch.Verdict? {
+      guard case .waiting(var watch) = self else { return .stopped }
+      defer { self = .waiting(watch) }
+      return watch.note(sign, readDuring: read)
+    }
+
+    mutating func restartWatch() {
+      if case .waiting(let watch) = self { self = .waiting(LifeWatch(of: watch.cluster)) }
+    }
   }
 
   /// The time from one `woke` to the next `wait`.
@@ -110,14 +145,16 @@ public struct LogArchiver {
   static let interval = TimeSpan.seconds(1)
   /// How often the archiver checks that the cluster still owns the place, and that no other command has written.
   public static let checkInterval = TimeSpan.seconds(4)
-  /// After a surprise, the archiver tries again at once. With a pause, a second command would have taken the next number
-  /// again, and would never meet a file of this one. The limit keeps a store that contradicts itself from being flooded.
+  /// After a surprise, the archiver tries again at once. The limit keeps a store that contradicts itself from being
+  /// flooded.
   private static let reopeningsPerRound = 3
 
   /// The end of the log in the store, as last seen.
   public private(set) var chain: LogChain?
-  /// When this command was started. It marks the command's files.
-  private let writer: WallTime
+  /// See `LogFile.writer`.
+  private let writer: UInt64
+  private var role = Role.starting
+  private var refusesOverwriting = false
   private var state = State.resting(nil)
   private var round = Round()
   private var notices: [Notice] = []
@@ -131,11 +168,11 @@ public struct LogArchiver {
   private var mustWrite = true
   private var checkedAt = Instant.zero
   private let takesLivingPlace: Bool
-  /// The owner whose place this command wants to take.
-  private var watched: (owner: ClusterID, watch: LifeWatch)?
+  /// Watches the owner whose place this command wants to take.
+  private var ownerWatch: LifeWatch?
 
   /// The first event is `woke`. With `isForced`, a successor takes the place even if the owner is still running.
-  public init(startedAt writer: WallTime, isForced: Bool) { (self.writer, takesLivingPlace) = (writer, isForced) }
+  public init(writer: UInt64, isForced: Bool) { (self.writer, takesLivingPlace) = (writer, isForced) }
 
   public mutating func takeNotices() -> [Notice] { exchange(&notices, with: []) }
 
@@ -143,7 +180,21 @@ public struct LogArchiver {
     switch (state, event) {
     case (.resting(let follower), .woke(let isStopping, let wantsCheckpoint)):
       round = Round(began: now, isLast: isStopping, wantsCheckpoint: wantsCheckpoint)
-      return follower.map { beginPass($0) } ?? identify()
+      guard case .waiting = role else { return follower.map { beginPass($0) } ?? identify() }
+      guard !isStopping else { return .stop }
+      state = .readingSign
+      return .read(LifeWatch.fileName)
+
+    case (.readingSign, .read(let sign)):
+      switch role.note(sign, readDuring: round.began...now) {
+      case nil: return rest(nil)
+      case .alive: return waitAsSpare()
+      case .stopped: return identify()
+      }
+    case (.tryingToOverwrite, .triedOverwriting(let wasRefused)):
+      guard wasRefused else { throw .storeOverwrites }
+      refusesOverwriting = true
+      return waitAsSpare()
 
     case (.identifying, .answered(let cluster)): return survey(for: cluster)
     case (.identifying, .failed(let reason)) where unseenFrom == nil:
@@ -207,8 +258,9 @@ public struct LogArchiver {
   /// What was collected is read again when the store works, so that it cannot pile up in memory.
   private mutating func fail(_ reason: String) -> Action {
     notices.append(.failed(reason))
-    // While the store is down, the owner cannot write a sign of life either.
-    watched?.watch = LifeWatch()
+    // While the store is down, the other command cannot write a sign of life either.
+    ownerWatch?.restart()
+    role.restartWatch()
     return rest(nil)
   }
 
@@ -275,17 +327,22 @@ public struct LogArchiver {
       return fail("the cluster \(cluster.cluster) answers instead of \(owner.cluster), which this backup belongs to")
     }
     if let former = present?.cluster, former != record.cluster, !takesLivingPlace {
+      guard !cluster.hasMetLivingOwner else { throw .ownerLives(cluster.cluster, beside: former) }
       switch watch(former, place) {
       case nil: return rest(nil)
       case .alive: throw .ownerLives(cluster.cluster, beside: former)
       case .stopped: break
       }
     }
-    for file in appeared where file.cluster == cluster.cluster {
-      guard file.writer > writer else { throw .secondWriter }
-      notices.append(.secondCommand(file: LogFile.name(file.number)))
+    let hasRival = appeared.contains { $0.cluster == cluster.cluster }
+    if let waiting = giveWay(in: place, for: cluster.cluster, hasRival: hasRival) { return waiting }
+    if let damage {
+      reportHole(damage, at: next)
+    } else if let chain, chain.cluster != cluster.cluster,
+      place.bases.contains(where: { $0.cluster == cluster.cluster })
+    {
+      reportHole("the cluster \(chain.cluster) had taken over the place", at: next)
     }
-    if let damage { reportHole(damage, at: next) }
     // Old files can be removed from now on, which a full store needs before it takes the record.
     if chain?.cluster == cluster.cluster, present == record {
       notices.append(.answered(at: cluster.time, cluster.level))
@@ -296,16 +353,51 @@ public struct LogArchiver {
   }
 
   private mutating func watch(_ former: ClusterID, _ place: Survey) -> LifeWatch.Verdict? {
-    if watched?.owner != former {
-      watched = (former, LifeWatch())
+    if ownerWatch?.cluster != former {
+      ownerWatch = LifeWatch(of: former)
       notices.append(.watches(former))
     }
     let read = round.began...round.surveyedAt
-    return watched?.watch.note(place.signOfLife, readDuring: read)
+    return ownerWatch?.note(place.signOfLife, readDuring: read)
+  }
+
+  /// Returns nil if this command is the one that writes. `hasRival` says that a file of another command has appeared.
+  private mutating func giveWay(in place: Survey, for cluster: ClusterID, hasRival: Bool) -> Action? {
+    let watch = LifeWatch(of: cluster)
+    switch role {
+    case .writing:
+      guard hasRival || place.lock == .foreign else { return nil }
+      role = .waiting(watch)
+      return waitAsSpare()
+    case .waiting(let known) where known.cluster == cluster:
+      let read = round.began...round.surveyedAt
+      if role.note(place.signOfLife, readDuring: read) == .alive { return waitAsSpare() }
+      if place.lock == .foreign { return fail("another command has locked the folder, but writes nothing; stop it") }
+    case .starting, .waiting:
+      if place.lock == .foreign || (place.lock == .unsupported && watch.counts(place.signOfLife)) {
+        role = .waiting(watch)
+        return rest(nil)
+      }
+    }
+    (role, mustWrite) = (.writing, true)
+    notices.append(.writes)
+    return nil
+  }
+
+  private mutating func waitAsSpare() -> Action {
+    role.restartWatch()
+    // The writer may go on for weeks, so the next survey must not list all files since this chain's end.
+    chain = nil
+    guard refusesOverwriting else {
+      state = .tryingToOverwrite
+      return .tryOverwriting
+    }
+    notices.append(.waitsAsSpare)
+    return rest(nil)
   }
 
   private mutating func begin(_ cluster: BackupLogs, as record: PlaceOwner, next: UInt64) -> Action {
-    (owner, watched) = (record, nil)
+    (owner, ownerWatch) = (record, nil)
     guard let chain, chain.cluster == cluster.cluster, holeAt != next else {
       return findEnds(cluster, after: [], next: next)
     }

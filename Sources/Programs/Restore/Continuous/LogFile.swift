@@ -3,7 +3,7 @@ public import Core
 /// One file of a continuous backup: the log entries that all shards have committed in about a second.
 ///
 /// ```
-/// u8 version, u64 cluster, i64 writer, i64 time, u32 checksum of the previous file, u8 has a checkpoint
+/// u8 version, u64 cluster, u64 writer, i64 time, u32 checksum of the previous file, u8 has a checkpoint
 /// checkpoint:     u64 start, u16 length and name, u16 count, then u64 offset and u32 checksum for each shard
 /// for each run:   u16 shard, u32 length, entries
 /// u32 CRC-32C of all this and of the file's number
@@ -37,8 +37,8 @@ public struct LogFile: Sendable, Equatable {
 
   public var number: UInt64
   public var cluster: ClusterID
-  /// When the command that wrote the file was started. It tells two commands apart.
-  public var writer: WallTime
+  /// A random number of the command that wrote the file. It tells two commands apart.
+  public var writer: UInt64
   /// This file and the earlier ones have everything that was acknowledged before this time, by the cluster's clock.
   public var time: WallTime
   var previous: UInt32
@@ -61,7 +61,7 @@ public struct LogFile: Sendable, Equatable {
     var buffer = ByteBuffer()
     buffer.append(Self.version)
     buffer.append(littleEndian: cluster.value)
-    buffer.append(littleEndian: writer.milliseconds)
+    buffer.append(littleEndian: writer)
     buffer.append(littleEndian: time.milliseconds)
     buffer.append(littleEndian: previous)
     buffer.append(UInt8(checkpoint == nil ? 0 : 1))
@@ -109,7 +109,7 @@ extension LogFile {
     guard try reader.u8() == Self.version else { throw .newer }
     self.number = number
     cluster = ClusterID(try reader.u64())
-    writer = WallTime(milliseconds: try reader.i64())
+    writer = try reader.u64()
     time = WallTime(milliseconds: try reader.i64())
     previous = try reader.u32()
     if try reader.u8() != 0 {

@@ -40,7 +40,7 @@ struct LogFollower {
   }
 
   /// The first file of a new chain, which begins at the current ends of all shards. A base must follow it.
-  static func firstFile(_ number: UInt64, of cluster: BackupLogs, ends: [Offset], writer: WallTime) -> LogFile {
+  static func firstFile(_ number: UInt64, of cluster: BackupLogs, ends: [Offset], writer: UInt64) -> LogFile {
     LogFile(
       number: number, cluster: cluster.cluster, writer: writer, time: cluster.time, previous: 0,
       checkpoint: .init(start: number, clusterName: cluster.name, heads: ends.map { LogFile.Head(offset: $0) }))
@@ -133,7 +133,7 @@ struct LogFollower {
   }
 
   /// The file with what was collected, or nil if none is due. With `isForced`, there always is one, with a checkpoint.
-  func nextFile(writer: WallTime, isForced: Bool = false) -> LogFile? {
+  func nextFile(writer: UInt64, isForced: Bool = false) -> LogFile? {
     let time = max(chain.time, completeUpTo ?? chain.time)
     let isDue = time.milliseconds - chain.time.milliseconds >= Self.heartbeat.milliseconds
     guard isForced || isDue || !entries.isEmpty else { return nil }

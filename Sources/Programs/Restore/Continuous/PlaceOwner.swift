@@ -1,5 +1,5 @@
 public import Core
-internal import ShardAPI
+public import ShardAPI
 
 /// The cluster that may write to the place of a continuous backup. The place has this record in the file `owner`.
 ///
@@ -23,7 +23,7 @@ public struct PlaceOwner: Sendable, Equatable {
   let predecessors: Set<ClusterID>
 
   /// The record after `candidate` has asked to write. It is unchanged if `candidate` is the owner.
-  func admit(_ candidate: BackupLogs) throws(PlaceRefusal) -> PlaceOwner {
+  public func admit(_ candidate: BackupLogs) throws(PlaceRefusal) -> PlaceOwner {
     guard candidate.cluster != cluster else { return self }
     guard !predecessors.contains(candidate.cluster) else { throw .replaced(candidate.cluster, by: cluster) }
     let family = Array(predecessors) + [cluster]
@@ -87,9 +87,9 @@ public enum PlaceRefusal: Error, Equatable {
   case notSuccessor(ClusterID, of: ClusterID)
   /// The cluster is a predecessor of the owner, or an earlier attempt to restore.
   case replaced(ClusterID, by: ClusterID)
-  /// The cluster is a successor, but the owner is still running.
+  /// The cluster is a successor, but the owner was found running, now or by an earlier command.
   case ownerLives(ClusterID, beside: ClusterID)
   case damagedOwner
-  /// Another command, which was started earlier, backs up the same cluster.
-  case secondWriter
+  /// Another command backs up the same cluster, and the store would let the two overwrite each other's files.
+  case storeOverwrites
 }

@@ -185,12 +185,12 @@ function describeBackup({ state, place, lastHole }) {
   return `Backup: ${state}, in ${place}${lastHole ? ` · last hole ${dateAndTime(lastHole)}` : ""}`;
 }
 
-const backupWarning = ({ place, behindSince, reaches }) =>
+const backupWarning = ({ place, behindSince, reaches, error }) =>
   `The backup in ${place} has been behind since ${dateAndTime(behindSince)}. ` +
   (reaches
     ? `It last reported having all messages up to ${dateAndTime(reaches)}.`
     : "It has no full copy of this cluster yet.") +
-  " Check the log of 'tidings backup'.";
+  (error ? ` Its command reports: ${error}.` : " Check the log of 'tidings backup'.");
 
 function showHealth(cluster, nodes, totals) {
   // A backup does not count for the cluster's state, because clients are served without it. But nobody reads on below a green headline.

@@ -47,6 +47,32 @@ import Testing
     #expect(record(first, "b", reaches: 300, at: 300).place == "b")
   }
 
+  @Test("An error shows only while the backup is behind, and a wrong place hides no good one")
+  func errors() {
+    func failing(_ old: BackupRecord?, _ place: String, at now: Int) -> BackupRecord {
+      BackupRecord.after(.init(place: place, reaches: nil, error: "denied"), to: old, at: time(now))
+    }
+    let wrong = failing(nil, "wrong", at: 0)
+    #expect(wrong.error == "denied" && !wrong.isCurrent(at: time(0)))
+    let awaited = record(wrong, reaches: nil, at: 1)
+    #expect(awaited.place == "a" && awaited.error == nil && failing(awaited, "wrong", at: 2) == awaited)
+    let good = record(awaited, reaches: 3, at: 3)
+    #expect(failing(good, "a", at: 4) == good && failing(good, "wrong", at: 500) == good)
+    let broken = failing(good, "a", at: 500)
+    #expect(broken.error == "denied" && failing(broken, "wrong", at: 501) == broken)
+    #expect(record(broken, reaches: 502, at: 502).error == nil)
+  }
+
+  @Test("A refusal outlasts the record and changes of the settings, but no restore")
+  func refusal() throws {
+    var settings = ClusterSettings()
+    settings.record(hasMetLivingOwner: true)
+    settings.record(backup: nil)
+    #expect(try ClusterSettings(decoding: ClusterSettings().withBackup(of: settings).bytes).hasMetLivingOwner)
+    settings.noteRestore(at: time(1), replacingParent: true)
+    #expect(!settings.hasMetLivingOwner)
+  }
+
   @Test("A copy has no backup, and a successor has one that is not current", arguments: [false, true])
   func restore(isSuccessor: Bool) {
     var settings = ClusterSettings()

@@ -144,6 +144,23 @@ import Testing
         + " if the data is gone for good, see 'If most brokers are lost' in docs/operate/backup.md")
   }
 
+  @Test("Nodes of another release are named as such, and nobody is told to start them")
+  mutating func otherRelease() {
+    for index in 1...3 {
+      nodes[index].state = index == 3 ? .alive : .suspect
+      nodes[index].otherRelease = "0.6.0"
+    }
+    for index in reports.indices {
+      reports[index].leaderStatus = nil
+      reports[index].leader = nil
+    }
+    let expected = [
+      "broker-2, broker-3 and edge-1 run another release, 0.6.0, without a link to this node; run the same release on all nodes",
+      "publishing is stopped: too few brokers run the release of this node",
+    ]
+    #expect(health.reasons == expected)
+  }
+
   @Test("If full disks leave the shards without a leader, the reason names the disks and calls no broker dead")
   mutating func fullDisks() {
     for index in reports.indices {

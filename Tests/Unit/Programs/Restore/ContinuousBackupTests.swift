@@ -38,7 +38,7 @@ private struct Archive {
   var sizes: [Int] = []
 
   init(shards: Int = 1) throws {
-    var first = LogFollower.firstFile(1, of: answer(at: 0), ends: Array(repeating: .zero, count: shards), writer: at(0))
+    var first = LogFollower.firstFile(1, of: answer(at: 0), ends: Array(repeating: .zero, count: shards), writer: 0)
     _ = first.encode()
     follower = LogFollower(continuing: try #require(LogChain(after: first)))
   }
@@ -47,7 +47,7 @@ private struct Archive {
     follower.beginPass()
     for answer in answers { try follower.add(answer) }
     #expect(follower.request.isEmpty)
-    guard var file = follower.nextFile(writer: at(0)) else { return }
+    guard var file = follower.nextFile(writer: 0) else { return }
     let bytes = file.encode()
     follower.noteStored(file)
     files.append(try LogFile(file.number, decoding: bytes))
@@ -102,7 +102,7 @@ private struct Archive {
       try follower.add(all)
     }
     #expect(asked == [Array(0..<BackupLogs.maximumShards), Array(BackupLogs.maximumShards..<shards)])
-    let file = follower.nextFile(writer: at(0))
+    let file = follower.nextFile(writer: 0)
     #expect(file?.runs.count == shards)
     #expect(file?.time == at(5))
   }
@@ -141,7 +141,7 @@ private struct Archive {
     #expect(follower.request.map(\.shard) == [ShardID(0)])
     try follower.add(answer(at: 5, map: map, log(0, message(2), end: 2)))
     #expect(follower.request.map { [$0.shard.index, Int($0.after.value)] } == [[1, 2]])
-    #expect(follower.nextFile(writer: at(0))?.checkpoint?.heads.count == 2)
+    #expect(follower.nextFile(writer: 0)?.checkpoint?.heads.count == 2)
   }
 }
 
@@ -162,7 +162,7 @@ private struct Archive {
 
   @Test("The bytes of a file stay those of release 0.6.0")
   func format() throws {
-    var file = LogFollower.firstFile(3, of: answer(at: 1), ends: [Offset(4)], writer: at(2))
+    var file = LogFollower.firstFile(3, of: answer(at: 1), ends: [Offset(4)], writer: 2)
     file.runs = [LogFile.Run(shard: ShardID(0), entries: message(5))]
     let bytes = file.encode()
     #expect(try LogFile(3, decoding: bytes) == file)

@@ -15,6 +15,7 @@ private final class ModelCluster {
   /// How many entries of each shard retention has deleted.
   var trimmed: [Int]
   var entriesPerPage = 4
+  var hasMetLivingOwner = false
 
   init(_ id: UInt64, shards: Int = 2, replacing ancestors: [ClusterID] = [], at restoredAt: WallTime? = nil) {
     (self.id, self.ancestors, self.restoredAt) = (ClusterID(id), ancestors, restoredAt)
@@ -47,6 +48,7 @@ private final class ModelCluster {
       cluster: id, name: "shop", ancestors: ancestors, level: .newest, shardMap: ShardMap(logs.count), time: time,
       logs: pages)
     answer.restoredAt = restoredAt
+    answer.hasMetLivingOwner = hasMetLivingOwner
     return answer
   }
 }
@@ -63,12 +65,14 @@ private final class ModelCommand {
   /// The lengths of the cluster's logs when the present round began.
   var acknowledged: [Int] = []
   var completeAt: Instant?
+  var signedAt = Instant.zero
 
-  init(of cluster: ModelCluster, isForced: Bool, at now: Instant, _ time: WallTime) {
+  init(of cluster: ModelCluster, isForced: Bool, at now: Instant) {
     (self.cluster, action, due) = (cluster, .wait(until: now), now)
-    archiver = LogArchiver(startedAt: time, isForced: isForced)
+    archiver = LogArchiver(writer: UInt64(now.nanoseconds), isForced: isForced)
   }
 
+  var isWriter: Bool { notices.last(where: { $0 == .writes || $0 == .waitsAsSpare }) == .writes }
   var holes: Int { notices.count { if case .hole = $0 { true } else { false } } }
 }
 
@@ -82,6 +86,11 @@ private final class ModelPlace {
   var faults = 0
   /// Whether new commands take the place without watching for a sign of life.
   var isForced = true
+  /// Whether commands write signs of life. Without them, a command that restarts does not wait.
+  var hasSigns = false
+  var refusesOverwriting = true
+  /// The longest time that a request takes.
+  var slowestMilliseconds = 60
   private(set) var now = Instant.zero + .seconds(1000)
   /// Writes that have timed out, and still arrive.
   private var late: [(at: Instant, name: String, content: Bytes)] = []
@@ -95,7 +104,7 @@ private final class ModelPlace {
 
   @discardableResult func start(_ cluster: ModelCluster, runningFor seconds: Int = 0) -> ModelCommand {
     now = now + .milliseconds(1)
-    let command = ModelCommand(of: cluster, isForced: isForced, at: now, time)
+    let command = ModelCommand(of: cluster, isForced: isForced, at: now)
     commands.append(command)
     run(seconds: seconds)
     return command
@@ -115,9 +124,16 @@ private final class ModelPlace {
     let event = perform(command)
     do { command.action = try command.archiver.handle(event, at: now) } catch { command.refusal = error }
     command.due =
-      if case .wait(let deadline) = command.action { deadline } else { now + .milliseconds(random.below(60)) }
+      if case .wait(let deadline) = command.action { deadline } else {
+        now + .milliseconds(random.below(slowestMilliseconds))
+      }
     for notice in command.archiver.takeNotices() {
-      if case .answered = notice { continue }
+      if case .answered = notice {
+        guard hasSigns, now - command.signedAt >= .milliseconds(2500), random.below(100) >= faults else { continue }
+        files[LifeWatch.fileName] = LifeWatch.sign(of: command.cluster.id, random: UInt64(now.nanoseconds))
+        command.signedAt = now
+        continue
+      }
       command.notices.append(notice)
       guard case .complete = notice, let chain = command.archiver.chain else { continue }
       command.completeAt = now
@@ -145,9 +161,12 @@ private final class ModelPlace {
     case .survey(let first):
       let last = logNumbers.last { $0 >= first ?? bases.last?.first ?? 0 }
       let survey = LogArchiver.Survey(
-        owner: files[PlaceOwner.fileName], signOfLife: files[LifeWatch.fileName], bases: bases, lastLog: last)
+        owner: files[PlaceOwner.fileName], signOfLife: files[LifeWatch.fileName], bases: bases, lastLog: last,
+        lock: .unsupported)
       return fails ? .failed("the store is down") : .surveyed(survey)
     case .read(let name): return fails ? .failed("the store is down") : .read(files[name])
+    case .tryOverwriting:
+      return fails ? .failed("the store is down") : .triedOverwriting(wasRefused: refusesOverwriting)
     case .write(let name, let content, let mayReplace):
       command.writes += 1
       if fails, random.below(2) == 0 {
@@ -200,6 +219,7 @@ private final class ModelPlace {
     let copy = ModelCluster(2, at: WallTime(milliseconds: .max))
     var strays: [ModelCommand] = []
     let mayTrim = seed.isMultiple(of: 2)
+    place.hasSigns = true
     place.start(original, runningFor: 2)
     var all = place.commands
     place.faults = 5 + place.random.below(30)
@@ -220,13 +240,15 @@ private final class ModelPlace {
     // As under a supervisor, a command that has exited is started again.
     for _ in 0..<3 {
       if !place.running.contains(where: { $0.cluster === newest }) { all.append(place.start(newest)) }
-      place.run(seconds: 6)
+      place.run(seconds: 15)
     }
 
-    #expect(place.owner == newest.id && place.running.map(\.cluster.id) == [newest.id])
+    #expect(place.owner == newest.id && place.running.allSatisfy { $0.cluster === newest })
+    let writers = place.running.filter(\.isWriter)
+    #expect(writers.count == 1)
     let chain = try place.verify(family)
     #expect(chain.cluster == newest.id && chain.heads.map { Int($0.offset.value) } == newest.logs.map(\.count))
-    #expect(try place.now - #require(place.running.first?.completeAt) <= .seconds(2))
+    #expect(try place.now - #require(writers.first?.completeAt) <= .seconds(2))
     #expect(strays.allSatisfy { $0.writes == 0 })
     #expect(mayTrim || all.allSatisfy { $0.holes == 0 })
   }
@@ -281,7 +303,9 @@ private final class ModelPlace {
     place.files[PlaceOwner.fileName] = try #require(record.givenBack(to: original.id)).encoded
     place.run(seconds: 6)
     #expect(mistake.refusal == .replaced(mistake.cluster.id, by: original.id))
-    #expect(backUp(original).completeAt != nil && backUp(original.successor(3, at: place.time)).completeAt != nil)
+    place.bases = [BaseName(first: 2, began: place.time, time: place.time, cluster: original.id)]
+    let (again, next) = (backUp(original), backUp(original.successor(3, at: place.time)))
+    #expect(again.completeAt != nil && again.holes == 1 && next.completeAt != nil && next.holes == 0)
   }
 
   @Test("A second attempt takes over from the first. An earlier attempt is refused, even if it has never written")
@@ -355,12 +379,69 @@ private final class ModelPlace {
     #expect(command.refusal == nil && place.owner == command.cluster.id)
   }
 
-  @Test("Of two commands for one cluster, the later one gives up", arguments: [false, true])
-  func secondCommand(isBusy: Bool) {
+  @Test("A second command writes nothing, and continues within 20 s when the first has gone", arguments: [false, true])
+  func spare(isBusy: Bool) throws {
+    place.hasSigns = true
     let first = place.start(original, runningFor: 3)
     let second = place.start(original)
-    place.run(seconds: 10) { if isBusy { original.publish(to: 0) } }
-    #expect(first.refusal == nil && second.refusal == .secondWriter)
+    place.run(seconds: 60) { if isBusy, place.random.below(20) == 0 { original.publish(to: 0) } }
+    #expect(first.isWriter && second.refusal == nil && second.writes == 0)
+    place.commands.removeFirst()
+    original.publish(to: 1)
+    place.run(seconds: 20)
+    let chain = try place.verify([original])
+    #expect(second.isWriter && chain.start == 1 && chain.heads[1].offset.value == 1)
+  }
+
+  @Test(
+    "Three commands that start together leave one history, also if the writer is paused and the store is slow",
+    arguments: seedsToRun(UInt64(1)...40))
+  func threeCommands(seed: UInt64) throws {
+    let place = ModelPlace(seed: seed)
+    (place.hasSigns, place.slowestMilliseconds) = (true, seed.isMultiple(of: 2) ? 60 : 1500)
+    let all = (0..<3).map { _ in place.start(original) }
+    func run() { place.run(seconds: 60) { if place.random.below(100) == 0 { original.publish(to: 0) } } }
+    run()
+    let paused = try #require(all.first(where: \.isWriter))
+    paused.due = place.now + .seconds(40)
+    run()
+    place.slowestMilliseconds = 60
+    place.run(seconds: 20)
+    let chain = try place.verify([original])
+    #expect(chain.start == 1 && chain.heads.map { Int($0.offset.value) } == original.logs.map(\.count))
+    #expect(all.filter(\.isWriter).count == 1)
+    #expect(all.allSatisfy { $0.refusal == nil && $0.holes == 0 })
+  }
+
+  @Test("In a store that overwrites, a second command exits before it has written, and a single one can restart")
+  func overwritingStore() {
+    (place.hasSigns, place.refusesOverwriting) = (true, false)
+    place.start(original, runningFor: 3)
+    let second = place.start(original, runningFor: 10)
+    #expect(second.refusal == .storeOverwrites && second.writes == 0)
+    place.commands.removeAll()
+    #expect(place.start(original, runningFor: 15).completeAt != nil)
+  }
+
+  @Test("A successor's commands do not take each other's signs of life for those of the old cluster")
+  func sparesOfSuccessor() {
+    (place.hasSigns, place.isForced) = (true, false)
+    backUp(original)
+    let successor = original.successor(2, at: place.time)
+    for _ in 0..<3 { place.start(successor, runningFor: 1) }
+    place.run(seconds: 30)
+    #expect(place.owner == successor.id && place.running.count == 3)
+    #expect(place.running.filter(\.isWriter).count == 1)
+  }
+
+  @Test("A successor that has met the running owner takes the place of a silent one only by force")
+  func lastingRefusal() {
+    backUp(original)
+    let rehearsal = original.successor(2, at: place.time)
+    (rehearsal.hasMetLivingOwner, place.isForced) = (true, false)
+    #expect(place.start(rehearsal, runningFor: 30).refusal == .ownerLives(rehearsal.id, beside: original.id))
+    place.isForced = true
+    #expect(backUp(rehearsal).completeAt != nil)
   }
 
   @Test("While one shard has a long backlog, the messages of the other shards are still copied within seconds")

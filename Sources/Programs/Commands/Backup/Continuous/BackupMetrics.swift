@@ -73,9 +73,10 @@ enum BackupMetrics {
 
   private static func text(of progress: BackupProgress) -> String {
     let state = progress.current
-    let lag = Double(progress.lag.milliseconds) / 1000
+    // A spare does not know the lag. Prometheus leaves NaN out of a maximum, so an alert sees only the writer.
+    let lag = state.isSpare ? "NaN" : "\(Double(progress.lag.milliseconds) / 1000)"
     return [
-      ("tidings_backup_lag_seconds", "gauge", "\(lag)", "The age of the newest moment that can be restored."),
+      ("tidings_backup_lag_seconds", "gauge", lag, "The age of the newest moment that can be restored."),
       ("tidings_backup_writes_total", "counter", "\(state.writes)", "Files written to the store."),
       ("tidings_backup_written_bytes_total", "counter", "\(state.writtenBytes)", "Bytes written to the store."),
       ("tidings_backup_holes_total", "counter", "\(state.holes)", "Times that the log could not be continued."),

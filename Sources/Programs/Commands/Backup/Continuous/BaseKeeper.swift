@@ -30,18 +30,18 @@ struct BaseKeeper {
   }
 
   func run() -> Never {
-    var outage = OutageLog(of: "writing a base")
+    var outage = OutageLog(of: "writing a base", reportingTo: progress)
     var backoff = Backoff(base: .seconds(1))
     var generator = SystemRandomNumberGenerator()
     var (due, checked, level) = (ClientClock.now, UInt64?.none, FormatLevel.baseline)
-    // By then, a second command in the same place has given up, and has not applied its own `--keep`.
-    let firstRemoval = ClientClock.now + .milliseconds(3 * LogArchiver.checkInterval.milliseconds)
     while true {
       progress.wait(until: due) { $0.chain?.start != checked || $0.level > level }
       // Nothing is removed while the cluster is away: that is when the backup is needed.
       let (chain, now) = awaitCluster()
       (checked, level) = (chain.start, progress.current.level)
       do {
+        // By then, of two commands that began to write together, one has become a spare and has given up its base.
+        let firstRemoval = progress.current.writingSince + .milliseconds(3 * LogArchiver.checkInterval.milliseconds)
         let mayRemove = ClientClock.now >= firstRemoval
         let hasWritten = try check(chain, of: level, at: now, mayRemove: mayRemove)
         due = min(
@@ -50,7 +50,7 @@ struct BaseKeeper {
         backoff.reset()
         outage.noteSuccess()
       } catch {
-        outage.note(error)
+        if !progress.current.isSpare { outage.note(error) }
         due = ClientClock.now + backoff.nextDelay(atLeast: .seconds(1), using: &generator)
       }
     }
@@ -114,7 +114,11 @@ struct BaseKeeper {
   {
     for base in expired { try store.remove(base.manifest) }
     let wanted = Set(kept.map(\.first))
-    for part in parts where BaseName.first(ofPart: part.name).map(wanted.contains) == false {
+    for part in parts {
+      // A later base is the work of a spare, which has taken over while this command was paused.
+      guard let first = BaseName.first(ofPart: part.name), !wanted.contains(first), first <= chain.next else {
+        continue
+      }
       try store.remove(part.name)
     }
     for file in try store.logFiles(from: 0, before: kept.first?.first ?? chain.start) {
@@ -160,6 +164,7 @@ struct BaseKeeper {
       let before = progress.current.chain
       progress.wait(until: ClientClock.now + timeout) { $0.checkpointWantedSince == nil || $0.chain != before }
       let state = progress.current
+      guard !state.isSpare else { throw BackupError("another command has taken over meanwhile") }
       guard let chain = state.chain, chain.start == start else { throw BackupError("the log has got a hole meanwhile") }
       if state.checkpointWantedSince == nil { return chain }
       guard chain != before else { throw BackupError("no log file has been written for \(timeout.text)") }

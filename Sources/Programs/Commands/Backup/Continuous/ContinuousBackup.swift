@@ -17,6 +17,7 @@ import Terminal
 enum ContinuousBackup {
   /// The name of the file that marks a location as a continuous backup, for plain backups and restores to check.
   static let markerName = "continuous"
+  static var marker: Bytes { Bytes("This is a continuous backup of Tidings.\n") }
   /// How long the last log file may take after a stop signal. Entries that are not written by then remain in the
   /// cluster.
   private static let patience = TimeSpan.seconds(8)
@@ -33,7 +34,12 @@ enum ContinuousBackup {
     let schedule = BaseSchedule(keep: keep ?? .seconds(7 * 24 * 3600))
     let node = try NodeConnection(arguments)
     let timeout = try BackupOptions.timeout(arguments)
-    _ = try BackupOptions.store(arguments)
+    do { _ = try BackupOptions.store(arguments) } catch {
+      if let place = arguments.operands.first, !place.isEmpty {
+        Reporter.report(ending: error, to: BackupOptions.client(of: node, timeout: timeout), place: place)
+      }
+      throw error
+    }
     let signals = try SignalSource.open()
     let progress = BackupProgress()
     if let address = arguments.text("metrics") { try BackupMetrics.serve(progress, at: address) }
@@ -49,7 +55,13 @@ enum ContinuousBackup {
       }.detach()
     }
     let (place, isForced) = (arguments.operands[0], arguments.has("force"))
-    try start("log") { try ArchiverShell(from: $0, to: $1, named: place, progress).run(isForced: isForced) }
+    try start("log") { client, store in
+      do { try ArchiverShell(from: client, to: store, named: place, progress).run(isForced: isForced) } catch {
+        progress.update { $0.becomeSpare() }
+        if !(error is ClientError) { Reporter.report(ending: error, to: client, place: place) }
+        throw error
+      }
+    }
     try start("report") { client, _ in Reporter.report(to: client, place: place, progress) }
     try start("alive") { _, store in Reporter.writeSignsOfLife(to: store, progress) }
     try start("bases") { BaseKeeper(from: $0, to: $1, schedule, timeout: timeout, progress).run() }
@@ -65,6 +77,7 @@ enum ContinuousBackup {
         deadline = deadline ?? ClientClock.now + patience
       }
     }
+    guard !progress.current.isSpare else { return ExitCode.ok }
     let reach = progress.current.restorableUpTo.map { "the backup reaches up to \($0.time.timestamp)" }
     Console.printNotice("tidings: stopped; \(reach ?? "this run has not completed a base")")
     return ExitCode.ok
@@ -98,6 +111,11 @@ final class BackupProgress: Sendable {
     fileprivate(set) var restorableUpTo: Moment?
     /// Asks for a checkpoint from a pass that begins later. The `ArchiverShell` clears it when the store has that file.
     var checkpointWantedSince: Instant?
+    var isSpare = false
+    /// When this command last began to write.
+    var writingSince = Instant.zero
+    /// The last error of each activity that is failing.
+    var errors: [String: String] = [:]
     var isStopping = false
     var ending: Result<Void, any Error>?
     var writes = 0
@@ -106,6 +124,13 @@ final class BackupProgress: Sendable {
 
     /// What the cluster is told.
     var confirmedUpTo: Instant? { restorableUpTo.flatMap { $0.isEstimate ? nil : $0.instant } }
+
+    /// Ends the reports, the signs of life and the bases, until the cluster answers the `LogArchiver` again.
+    mutating func becomeSpare() {
+      (lastAnswer, heardAt, completeUpTo, checkpointWantedSince, errors) = (nil, nil, nil, nil, [:])
+      restorableUpTo?.isEstimate = true
+      isSpare = true
+    }
 
     mutating func follow(_ newest: LogChain?) {
       guard let newest else { return }
@@ -146,18 +171,25 @@ final class BackupProgress: Sendable {
 /// Logs a problem when it begins and when it ends, and not at every retry.
 struct OutageLog {
   let activity: String
+  private let progress: BackupProgress?
   private var shown: String?
 
-  init(of activity: String) { self.activity = activity }
+  /// With `progress`, the cluster's status shows the problem too.
+  init(of activity: String, reportingTo progress: BackupProgress? = nil) {
+    (self.activity, self.progress) = (activity, progress)
+  }
 
   mutating func note(_ error: any Error) {
     let text = "\(error)"
     if text != shown { Console.printNotice("tidings: \(activity) has failed, and is retried: \(text)") }
     shown = text
+    progress?.update { [activity] in $0.errors[activity] = text }
   }
 
   mutating func noteSuccess() {
-    if shown.take() != nil { Console.printNotice("tidings: \(activity) works again") }
+    guard shown.take() != nil else { return }
+    Console.printNotice("tidings: \(activity) works again")
+    progress?.update { [activity] in $0.errors[activity] = nil }
   }
 }
 
@@ -168,7 +200,11 @@ private struct CountingStore: BackupStore {
 
   func read(_ name: String) throws(BackupError) -> Bytes? { try store.read(name) }
   func remove(_ name: String) throws(BackupError) { try store.remove(name) }
-  func lock() throws(BackupError) -> Bool { try store.lock() }
+  func lock() throws(BackupError) -> LogArchiver.Lock { try store.lock() }
+
+  func refusesOverwriting(_ name: String, _ content: Bytes) throws(BackupError) -> Bool {
+    try store.refusesOverwriting(name, content)
+  }
 
   func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile] {
     try store.list(prefix, after: after, before: before)
