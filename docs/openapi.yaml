@@ -1906,6 +1906,7 @@ paths:
               properties:
                 position: {$ref: "#/components/schemas/Position"}
                 attempt: {$ref: "#/components/schemas/Attempt"}
+                releases: {type: integer, minimum: 0, maximum: 65535, default: 0, description: "The `releases` of the message's event, if it had that field."}
             example: {position: "0.1", attempt: 1}
       responses:
         "204": {description: Done.}
@@ -3314,6 +3315,7 @@ components:
         position: {$ref: "#/components/schemas/Position"}
         time: {$ref: "#/components/schemas/Time"}
         attempt: {$ref: "#/components/schemas/Attempt"}
+        releases: {type: integer, minimum: 1, description: "Only for a worker: how often this attempt was released before."}
         sender: {type: string, minLength: 1, description: "The verified user, if the message is stamped."}
         type: {type: string, minLength: 1}
         datacontenttype: {type: string, minLength: 1}

@@ -16,6 +16,8 @@ public struct ShardContext<Table: FeatureTable> {
   public var term: UInt64 { host.moment.term }
   /// The offsets between which the log has committed entries. Messages up to `expired` may be gone.
   public var log: (trimmed: Offset, expired: Offset, committed: Offset) { host.log }
+  /// The same as `log.committed`, but cheap enough for every request.
+  public var committed: Offset { host.committed }
 
   public func distance(from start: Offset, to end: Offset) -> LogDistance { host.distance(from: start, to: end) }
 
@@ -38,7 +40,7 @@ public struct ShardContext<Table: FeatureTable> {
 
   public func meets(_ requirement: ShardRequirement) -> Bool { host.refusal(unless: requirement) == nil }
 
-  /// Starts or stops the event `turnEnded`, which costs a little time for each batch of messages.
+  /// Starts or stops the event `turnEnded` and `handle(committed:)`, which cost a little time for each batch of messages.
   public func observeTurns(_ isOn: Bool) { host.observeTurns(isOn, for: feature) }
 
   /// Runs a loop over a table in steps that take turns with the reads of clients. A step handles at most the given
@@ -175,6 +177,7 @@ package protocol FeatureHost: ShardContents {
   var moment: (now: Instant, time: WallTime, term: UInt64) { get }
   var listeningTime: RunningInstant { get }
   var log: (trimmed: Offset, expired: Offset, committed: Offset) { get }
+  var committed: Offset { get }
   var tables: FeatureTables { get nonmutating set }
   var memory: ShardMemory { get }
   var mayPropose: Bool { get }

@@ -28,6 +28,9 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   /// Handles a request, which must get exactly one answer, now or later.
   func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
   func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
+  /// Shows entries that were just applied, so that the feature need not read the log to learn whether they concern it.
+  /// Only after `ShardContext.observeTurns`.
+  func handle(committed entries: Bytes, _ shard: ShardContext<Table>)
   func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>)
   /// Handles `lost` and `settled`, which come again for each of the `shorterGraces`.
   func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: ShardContext<Table>)
@@ -139,6 +142,7 @@ extension ShardFeature {
   public static var shorterGraces: [GracePeriod] { [] }
   public static var level: FormatLevel { .baseline }
 
+  public func handle(committed entries: Bytes, _ shard: ShardContext<Table>) {}
   public func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>) {}
   public func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: ShardContext<Table>) {}
 
@@ -174,6 +178,8 @@ extension ShardFeature {
   }
 
   package func receive(_ event: ShardEvent, on host: any FeatureHost) { handle(event, context(host)) }
+
+  package func receive(committed entries: Bytes, on host: any FeatureHost) { handle(committed: entries, context(host)) }
 
   /// Returns whether the feature needs the next tick.
   package func tick(on host: any FeatureHost) -> Bool {

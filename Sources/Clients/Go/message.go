@@ -69,13 +69,16 @@ func (e *GapError) Error() string {
 	return fmt.Sprintf("tidings: messages of %s may be missing (%s)", strings.Join(e.Topics, ", "), e.Reason)
 }
 
+// jobFields name one delivery of a message to a worker.
+type jobFields struct{ Attempt, Releases int }
+
 // An envelope is a message as a node sends it.
 type envelope struct {
+	jobFields
 	Topic, Type, Sender, Position, ResponseTopic, TTL string
 
 	Time             time.Time
 	Retained, Retain bool
-	Attempt          int
 	Data             json.RawMessage
 	Bytes            []byte `json:"data_base64"`
 	ContentType      string `json:"datacontenttype"`

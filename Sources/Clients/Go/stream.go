@@ -97,14 +97,14 @@ func (e event) envelope() (*envelope, error) {
 	return &fields, nil
 }
 
-// message returns nil if the event has no envelope. Only a job has an attempt.
-func (e event) message() (m *Message, attempt int, err error) {
+// message returns nil if the event has no envelope. Only a job has jobFields.
+func (e event) message() (m *Message, job jobFields, err error) {
 	fields, err := e.envelope()
 	if fields == nil {
-		return nil, 0, err
+		return nil, jobFields{}, err
 	}
 	m, err = fields.message()
-	return m, fields.Attempt, malformed(e, err)
+	return m, fields.jobFields, malformed(e, err)
 }
 
 func malformed(e event, err error) error {

@@ -39,7 +39,7 @@ var errTokenExpired = errors.New("the token has expired")
 // A Job is one delivery of a message to a worker.
 type Job struct {
 	*Message
-	// Attempt is 1 for the first delivery. A failover of the cluster can reset it.
+	// Attempt is 1 for the first delivery.
 	Attempt int
 }
 
@@ -150,7 +150,8 @@ type worker struct {
 
 type heldJob struct {
 	Job
-	lost bool // The node has said that this attempt is over.
+	releases int  // How often workers have released this attempt. A release names it, so that it is safe to repeat.
+	lost     bool // The node has said that this attempt is over.
 }
 
 // A jobName names one attempt in a request, or in a node's list of the jobs that the worker has lost.
@@ -294,22 +295,22 @@ func (w *worker) receive(ctx context.Context, s *stream, id string) error {
 				return malformed(e, err)
 			}
 			w.lose(notice.Jobs)
-		} else if message, attempt, err := e.message(); err != nil {
+		} else if message, job, err := e.message(); err != nil {
 			return err
-		} else if attempt > 0 {
-			w.hold(Job{message, attempt})
+		} else if job.Attempt > 0 {
+			w.hold(Job{message, job.Attempt}, job.Releases)
 		}
 	}
 }
 
-func (w *worker) hold(job Job) {
+func (w *worker) hold(job Job, releases int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if held := w.held[job.Position]; held != nil {
-		held.Attempt, held.lost = job.Attempt, false // It must not run twice at the same time.
+		held.Attempt, held.releases, held.lost = job.Attempt, releases, false // It must not run twice at the same time.
 		return
 	}
-	held := &heldJob{Job: job}
+	held := &heldJob{Job: job, releases: releases}
 	w.held[job.Position], w.waiting = held, append(w.waiting, held)
 	w.startJobs()
 }
@@ -418,8 +419,10 @@ func (w *worker) releaseWaiting() {
 	defer w.mu.Unlock()
 	for _, held := range w.waiting {
 		delete(w.held, held.Position)
-		if job := held.Job; !held.lost {
-			w.spawn(func() { w.report("release", job.reference()) })
+		if !held.lost {
+			body := held.reference()
+			body["releases"] = held.releases
+			w.spawn(func() { w.report("release", body) })
 		}
 	}
 	w.waiting = nil

@@ -33,7 +33,7 @@ export class DeadLetter extends Error {
 }
 
 export class GroupWorker {
-  #held = new Map(); // `{job, lost}` by position, for the jobs that wait or run here
+  #held = new Map(); // `{job, releases, lost}` by position, for the jobs that wait or run here
   #waiting = [];
   #running = 0;
   #stuck = 0; // handlers that still run after their time limit
@@ -184,10 +184,10 @@ export class GroupWorker {
     if (event.attempt === undefined) return;
     const job = this.client.decode(event);
     if (NOT_JOBS.includes(job.type)) return this.#acknowledge(job);
+    const held = { job, releases: event.releases };
     // The group can give this worker a job that it has already.
     const earlier = this.#held.get(job.position);
-    if (earlier) return void Object.assign(earlier, { job });
-    const held = { job };
+    if (earlier) return void Object.assign(earlier, held);
     this.#held.set(job.position, held);
     this.#waiting.push(held);
     this.#startHandlers();
@@ -293,7 +293,8 @@ export class GroupWorker {
 
   /** Call it when the stream has ended. Before that, the jobs would come back on it. */
   #releaseWaiting() {
-    for (const held of this.#waiting.splice(0)) this.#track(this.#tell("release", this.#drop(held)));
+    for (const held of this.#waiting.splice(0))
+      this.#track(this.#tell("release", this.#drop(held), { releases: held.releases }));
   }
 
   #ownJobs() {

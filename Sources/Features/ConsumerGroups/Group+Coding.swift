@@ -70,7 +70,8 @@ public struct GroupAnswer: FeatureValue {
   public var record = Bytes()
 
   public func coded(by c: Coder) -> Self {
-    Self(lost: c.list(lost, atMost: GroupLimits.credit), record: c.bytes(record, atMost: RecordView.maximumLength))
+    Self(
+      lost: c.list(lost, atMost: GroupLimits.reportedLeases), record: c.bytes(record, atMost: RecordView.maximumLength))
   }
 }
 
@@ -88,7 +89,7 @@ extension GroupPush: FeatureValue {
     case .finished(let group, let offsets): c.kind(1, .finished(c.value(group), c.offsets(offsets)))
     case .ended(let group): c.kind(2, .ended(c.value(group)))
     case .leasesChanged(let group, let jobs, let change):
-      c.kind(3, .leasesChanged(c.value(group), c.list(jobs, atMost: GroupLimits.credit), c.value(change)))
+      c.kind(3, .leasesChanged(c.value(group), c.list(jobs, atMost: GroupLimits.reportedLeases), c.value(change)))
     case .dismissed(let group, let worker): c.kind(4, .dismissed(c.value(group), worker: c.workerID(worker)))
     case .limitReached(let group, let jobs):
       c.kind(5, .limitReached(c.value(group), jobs: c.number(jobs, atMost: GroupLimits.unfinished)))
@@ -116,7 +117,9 @@ extension LostJob: Coded {
 extension RepeatedJob: Coded {
   public static let blanks = [Self(.blank, isSuspect: false)]
 
-  public func coded(by c: Coder) -> Self { Self(c.value(job), isSuspect: c.flag(isSuspect)) }
+  public func coded(by c: Coder) -> Self {
+    Self(c.value(job), isSuspect: c.flag(isSuspect), releases: c.number(releases, atMost: GroupLimits.releases))
+  }
 }
 
 extension LeaseReport: Coded {
@@ -128,14 +131,14 @@ extension LeaseReport: Coded {
 }
 
 extension LeaseChange: Coded {
-  public static let blanks: [Self] = [.extend(.zero), .retry(after: .zero, reason: ""), .release]
+  public static let blanks: [Self] = [.extend(.zero), .retry(after: .zero, reason: ""), .release(earlier: 0)]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .extend(let time): c.kind(0, .extend(c.wait(time)))
     case .retry(let delay, let reason):
       c.kind(1, .retry(after: c.wait(delay), reason: c.text(reason, atMost: 4 * Failure.longestReason)))
-    case .release: c.kind(2, .release)
+    case .release(let earlier): c.kind(2, .release(earlier: c.number(earlier, atMost: GroupLimits.releases)))
     }
   }
 }
@@ -189,7 +192,7 @@ extension GroupMembership: Coded {
     Self(
       members: c.number(members, atMost: GroupLimits.members),
       credit: c.number(credit, atMost: GroupLimits.credit), holding: c.offsets(holding),
-      leases: c.list(leases, atMost: GroupLimits.credit))
+      leases: c.list(leases, atMost: GroupLimits.reportedLeases))
   }
 }
 
@@ -198,7 +201,7 @@ extension GroupCommand: Coded {
     .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank),
     .extendExpiry(.blank, seconds: 0),
     .reset(.blank, .zero), .reopen(.blank, .zero), .create(.blank, after: .zero), .markDone(.blank, []),
-    .markUndone(.blank, .zero),
+    .markUndone(.blank, .zero), .storeRetries(.blank, []), .forgetRetries(.blank, upTo: .zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -216,7 +219,21 @@ extension GroupCommand: Coded {
     case .markDone(let group, let ranges):
       c.kind(8, .markDone(c.value(group), c.ranges(ranges, atMost: GroupLimits.rangesPerCommand)))
     case .markUndone(let group, let offset): c.kind(9, .markUndone(c.value(group), c.value(offset)))
+    case .storeRetries(let group, let retries):
+      c.kind(10, .storeRetries(c.value(group), c.retries(retries, atMost: GroupLimits.rangesPerCommand)))
+    case .forgetRetries(let group, let last): c.kind(11, .forgetRetries(c.value(group), upTo: c.value(last)))
     }
+  }
+}
+
+extension StoredRetry: Coded {
+  public static let blanks = [Self(offset: .zero, due: .blank, attempt: 1, releases: 0, wasRetried: false)]
+
+  public func coded(by c: Coder) -> Self {
+    Self(
+      offset: c.value(offset), due: c.value(due),
+      attempt: UInt16(clamping: c.number(Int(attempt), atMost: GroupLimits.attempts + 1)), releases: c.number(releases),
+      wasRetried: c.flag(wasRetried))
   }
 }
 
@@ -230,7 +247,9 @@ extension GroupProgress: Coded {
       updated: c.value(updated), expiry: c.number(expiry),
       claims: c.list(claims, atMost: GroupLimits.claims, blank: GroupClaim(offset: .zero, session: 0)) {
         GroupClaim(offset: c.value($0.offset), session: c.number($0.session))
-      }, known: c.value(known), anonymousAccount: c.anonymousAccount(anonymousAccount))
+      }, known: c.value(known), anonymousAccount: c.anonymousAccount(anonymousAccount),
+      retries: c.added(2, retries.isEmpty ? nil : retries, blank: []) { c.retries($0, atMost: GroupLimits.retries) }
+        ?? [])
   }
 }
 
@@ -240,6 +259,12 @@ extension Coder {
 
   fileprivate func wait(_ time: TimeSpan) -> TimeSpan {
     .milliseconds(number(time.milliseconds, atMost: GroupLimits.waitSeconds * 1000))
+  }
+
+  fileprivate func retries(_ retries: [StoredRetry], atMost limit: Int) -> [StoredRetry] {
+    let found = list(retries, atMost: limit)
+    require(zip(found, found.dropFirst()).allSatisfy { $0.offset < $1.offset }, .invalid("retries out of order"))
+    return found
   }
 
   fileprivate func ranges(_ ranges: [OffsetRange], atMost limit: Int) -> [OffsetRange] {

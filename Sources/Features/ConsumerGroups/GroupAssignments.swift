@@ -75,8 +75,8 @@ struct GroupAssignments {
   }
 
   private(set) var edges: [Edge] = []
-  private(set) var jobs = GroupJobs()
-  private(set) var scanned: Offset
+  private(set) var jobs: GroupJobs
+  private(set) var scanned = Offset.zero
   /// Acknowledged messages that are not in the log yet, in any order.
   private(set) var acknowledged: [Offset] = []
   /// Acknowledged messages after `scanned` that the stored progress may lack, each with its `GroupJob.rangeStart`. For
@@ -91,7 +91,7 @@ struct GroupAssignments {
   var outOfOrderLimit = GroupLimits.outOfOrder
 
   /// For a leader that does not know any edge yet.
-  init(after cursor: Offset = .zero) { scanned = cursor }
+  init(restoring restored: [GroupJob] = []) { jobs = GroupJobs(restoring: restored) }
 
   var members: Int { edges.reduce(0) { $0 + $1.members } }
   var hasCredit: Bool { edges.contains(where: hasCredit) }
@@ -121,7 +121,7 @@ struct GroupAssignments {
   /// earlier leader.
   mutating func begin(after cursor: Offset) {
     scanned = max(scanned, cursor)
-    while let first = jobs.all.first, first.offset <= cursor { jobs.remove(first.offset) }
+    for offset in jobs.all[..<jobs.index(from: cursor.next)].reversed().map(\.offset) { jobs.remove(offset) }
   }
 
   /// Adds an edge or updates it. If it is outdated, the jobs that it does not report are assigned again. The verdict
@@ -156,7 +156,7 @@ struct GroupAssignments {
     _ lease: LeaseReport, at edge: EdgeIdentity, _ context: Context, _ verdict: inout Verdict
   ) {
     // An edge reports only what a leader has given it. A claim is the word of a client.
-    if lease.isClaim {
+    if lease.isClaim || jobs[lease.job.offset] != nil {
       inherit(lease.job, context)
     } else if isNew(lease.job.offset, context.progress) {
       jobs.insert(GroupJob(inherited: lease.job))
@@ -179,6 +179,7 @@ struct GroupAssignments {
 
   /// Takes a worker's word that it has a job, if an earlier leader may have assigned that job.
   private mutating func inherit(_ job: JobAttempt, _ context: Context) {
+    if case .restored? = jobs[job.offset]?.state { return jobs.update(job.offset) { $0.inherit(attempt: job.attempt) } }
     guard job.offset <= context.inherited, context.progress != nil, isNew(job.offset, context.progress),
       hasRoomAhead(context.progress)
     else { return }
@@ -243,13 +244,15 @@ struct GroupAssignments {
   mutating func changeLeases(of named: [JobAttempt], _ change: LeaseChange, _ context: Context) -> Verdict {
     var verdict = Verdict()
     for name in named {
-      inherit(name, context)
-      guard let job = jobs[name.offset], job.isInAttempt, job.attempt == name.attempt else {
+      let isRepeated = jobs[name.offset]?.isRepeatedRelease(change, of: name.attempt) == true
+      if !isRepeated { inherit(name, context) }
+      guard !isRepeated, let job = jobs[name.offset], job.isInAttempt, job.attempt == name.attempt else {
         // Both halves of a split are asked, and `attemptOver` overrules the other half. So it must be certain.
         verdict.lost.append(LostJob(name, jobs[name.offset]?.wasAtEdge == true ? .attemptOver : .notInProgress))
         continue
       }
       jobs.update(job.offset) { $0.change(change, at: context.now) }
+      if case .extend = change {} else { jobs.markUnstored(job.offset) }
       if case .retry = change { overtaking.countFailure(of: job.publisher) }
       if let edge = job.edge { verdict.affected.add(name, for: edge) }
     }
@@ -264,6 +267,18 @@ struct GroupAssignments {
     reassigned.remove(offset)
     if offset > .zero, offset <= scanned, jobs[offset] == nil { jobs.insert(GroupJob(reopened: offset)) }
   }
+
+  // MARK: Stored retries
+
+  mutating func removeUnstoredRetries(at now: Instant, time: WallTime) -> [StoredRetry] {
+    jobs.removeUnstored(at: now, time: time)
+  }
+
+  /// The log has refused these retries.
+  mutating func markUnstored(_ retries: [StoredRetry]) { for retry in retries { jobs.markUnstored(retry.offset) } }
+
+  /// Makes the retries of messages that have expired due. The scan then misses them, reports the gap and finishes them.
+  mutating func endDelays(upTo expired: Offset) { jobs.endDelays(upTo: expired) }
 
   // MARK: For the scheduler
 
@@ -294,7 +309,8 @@ struct GroupAssignments {
     let missing = jobs.all[jobs.index(from: start.next)..<jobs.index(from: page.end.next)].filter {
       ($0.isDue || ($0.edge == nil && !$0.isInAttempt)) && !page.contains($0.offset)
     }
-    acknowledge(missing.map(\.offset))
+    // The later jobs move up when one is removed, so thousands are removed from the last to the first.
+    acknowledge(missing.reversed().map(\.offset))
     return !missing.isEmpty
   }
 

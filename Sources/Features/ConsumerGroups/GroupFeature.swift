@@ -2,8 +2,8 @@ public import Core
 public import FeatureKit
 internal import ShardAPI
 
-/// Runs consumer groups on a shard's leader. Each group's progress is stored in the log; which edge holds which message
-/// is kept only in the leader's memory.
+/// Runs consumer groups on a shard's leader. Each group's progress and retries are stored in the log; which edge holds
+/// which message is kept only in the leader's memory.
 public final class GroupFeature: ShardFeature {
   public typealias Shard = ShardContext<GroupTable>
   public typealias Answer = GroupAnswer
@@ -18,8 +18,12 @@ public final class GroupFeature: ShardFeature {
   /// After this time, the messages of a lost edge are assigned to other edges. An edge that is alive reconnects sooner,
   /// so its messages are not delivered twice.
   public static let grace: TimeSpan? = GroupLimits.reconnectTime
+  /// How many stored groups one round of maintenance visits. With 1,000 groups, each is visited every 10 seconds.
+  private static let groupsPerMaintenance = 100
 
   private var groups = GroupCoordinator()
+  /// The row of the table with which the next round of maintenance begins.
+  private var nextMaintained = 0
   /// Resets that wait until a new leader knows the groups' members.
   private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
   /// The groups with a `reopen` that is not applied yet. Their acknowledgements wait, because a done range proposed
@@ -31,7 +35,7 @@ public final class GroupFeature: ShardFeature {
   public init() {}
 
   public func handle(_ event: EdgeEvent, _ shard: Shard) {
-    if case .settled = event { inherited = shard.log.committed }
+    if case .settled = event { inherited = shard.committed }
     groups.handle(event, at: shard.now)
   }
 
@@ -39,7 +43,7 @@ public final class GroupFeature: ShardFeature {
     switch event {
     // The edges join again at the next leader.
     case .steppedDown(let reason):
-      for entry in groups.end() { answerWaiting(of: entry, reason, shard) }
+      for ended in groups.end() { answerWaiting(of: ended, reason, shard) }
       for reset in exchange(&resets, with: []) { answer(reset.requester, reason, shard) }
       reopening = []
       inherited = nil
@@ -48,14 +52,21 @@ public final class GroupFeature: ShardFeature {
       runResets(shard)
       tick(shard)
     case .maintenance: maintain(shard)
-    case .applied: groups.wake()
-    case .leads: break
+    case .leads, .applied: break
     }
   }
+
+  public func handle(committed entries: Bytes, _ shard: Shard) { groups.wake(for: entries, upTo: shard.committed) }
 
   public func isIdle(_ shard: Shard) -> Bool { groups.entries.isEmpty && resets.isEmpty }
 
   public func members(of name: GroupName) -> Int { groups.index(of: name).map { groups[$0].assignments.members } ?? 0 }
+
+  /// Whether the group is known to have finished every message, without a read of the log.
+  public func hasFinishedAll(_ name: GroupName) -> Bool {
+    guard let index = groups.index(of: name), groups[index].isStarted else { return false }
+    return groups[index].assignments.jobs.count == 0 && groups[index].assignments.scanned >= groups[index].end
+  }
 
   /// Edges with members of a removed group join again, which creates a new group.
   public func removed(_ names: [GroupName], _ shard: Shard) {
@@ -84,7 +95,7 @@ public final class GroupFeature: ShardFeature {
     case (.join(let membership), let edge?): join(name, membership, at: edge, requester, shard)
     case (.leave(let isPermanent), let edge?): leave(name, at: edge, isPermanent: isPermanent, requester, shard)
     case (.acknowledge(let offsets), _):
-      guard let index = groups.index(of: name) ?? (shard.table[name] == nil ? nil : groups.entry(name)) else {
+      guard let index = groups.index(of: name) ?? (shard.table[name] == nil ? nil : entry(name, shard)) else {
         return answer(requester, nil, shard)
       }
       groups[index].assignments.acknowledge(offsets)
@@ -117,7 +128,7 @@ public final class GroupFeature: ShardFeature {
     case (.claim(let session, let offsets), let edge?):
       // A group that does not exist has no other members.
       guard let progress = shard.table[name] else { return answer(requester, nil, shard) }
-      let index = groups.entry(name)
+      let index = entry(name, shard)
       let claims = offsets.map {
         groups[index].assignments.claim($0, by: session, at: edge, owner: progress.owner(of: $0))
       }
@@ -132,7 +143,7 @@ public final class GroupFeature: ShardFeature {
     case (.finish, _), (.delete, _):
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
       guard let progress = shard.table[name] else { return answer(requester, .noSuchGroup, shard) }
-      let index = groups.entry(name)
+      let index = entry(name, shard)
       if case .finish(let offsets) = request.operation { return finish(offsets, index, progress, requester, shard) }
       groups[index].leaving.append((requester, .groupHasMembers, true))
       finishLeaving(index, shard)
@@ -155,15 +166,23 @@ public final class GroupFeature: ShardFeature {
     guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
     guard shard.table[name] == nil else { return answer(requester, nil, shard) }
     shard.propose(.create(name, after: cursor), by: requester) { [self] result in
-      if result.refusal == nil, shard.meets(.leading) { groups[groups.entry(name)].isNew = true }
+      if result.refusal == nil, shard.meets(.leading) {
+        let index = entry(name, shard)
+        groups[index].isNew = true
+      }
       answer(requester, result.refusal, shard)
     }
+  }
+
+  /// The index of the group's entry, which is added if there is none.
+  private func entry(_ name: GroupName, _ shard: Shard) -> Int {
+    groups.index(of: name) ?? groups.add(name, shard.table[name], at: shard.now, time: shard.time)
   }
 
   private func context(of index: Int, _ shard: Shard) -> GroupAssignments.Context {
     GroupAssignments.Context(
       now: shard.now, progress: shard.table[groups[index].group],
-      inherited: groups[index].isNew ? .zero : inherited ?? shard.log.committed)
+      inherited: groups[index].isNew ? .zero : inherited ?? shard.committed)
   }
 
   private func changeLeases(
@@ -174,7 +193,7 @@ public final class GroupFeature: ShardFeature {
     let isReady = if case .extend = change { shard.meets(.upToDate) } else { shard.meets(.upToDate) && shard.isSettled }
     guard isReady else { return answer(requester, .electing, shard) }
     guard shard.table[name] != nil else { return answer(requester, .noSuchGroup, shard) }
-    let index = groups.entry(name)
+    let index = entry(name, shard)
     let context = context(of: index, shard)
     let verdict = groups.admitJobs(to: index, within: shard.memory, shard.table) {
       $0.changeLeases(of: jobs, change, context)
@@ -184,7 +203,7 @@ public final class GroupFeature: ShardFeature {
   }
 
   private func fetch(_ offset: Offset, of name: GroupName, _ requester: Requester, _ shard: Shard) {
-    guard offset > .zero, offset <= shard.log.committed else { return answer(requester, .notInProgress, shard) }
+    guard offset > .zero, offset <= shard.committed else { return answer(requester, .notInProgress, shard) }
     shard.read([name.filter], after: Offset(offset.value - 1), maximumBytes: 1) { result in
       let answer = result.flatMap { page -> Result<GroupAnswer, ShardError> in
         guard page.upTo >= offset else { return .failure(.overloaded) }
@@ -212,12 +231,14 @@ public final class GroupFeature: ShardFeature {
       shard.push(GroupPush.finished(name, membership.holding.filter(progress.isDone)), to: edge)
       membership.holding.removeAll(where: progress.isDone)
     }
-    let index = groups.entry(name)
+    let index = entry(name, shard)
     let isKnown = groups[index].isStarted && groups[index].assignments.contains(edge)
     if progress == nil, shard.meets(.upToDate) { groups[index].isNew = true }
     let context = context(of: index, shard)
     let verdict = groups.admitJobs(to: index, within: shard.memory, shard.table) { $0.join(edge, membership, context) }
-    for (edge, jobs) in verdict.affected { shard.push(GroupPush.leasesChanged(name, jobs, .release), to: edge) }
+    for (edge, jobs) in verdict.affected {
+      shard.push(GroupPush.leasesChanged(name, jobs, .release(earlier: 0)), to: edge)
+    }
     let joined = GroupAnswer(lost: verdict.lost)
     if membership.members > 0 { answerLeaving(index, shard) }
     if isKnown || membership.members == 0 { return shard.reply(to: requester, .success(joined)) }
@@ -235,7 +256,7 @@ public final class GroupFeature: ShardFeature {
     if let index = groups.index(of: name) { groups[index].assignments.leave(edge) }
     guard isPermanent || shard.table[name]?.expiry == 0 else { return answer(requester, nil, shard) }
     // A new leader has no entry yet. It will soon learn which other edges have members.
-    let index = groups.entry(name)
+    let index = entry(name, shard)
     groups[index].leaving.append((requester, nil, isPermanent))
     finishLeaving(index, shard)
   }
@@ -262,7 +283,7 @@ public final class GroupFeature: ShardFeature {
   private func finish(
     _ offsets: [Offset], _ index: Int, _ progress: GroupProgress, _ requester: Requester, _ shard: Shard
   ) {
-    let committed = shard.log.committed
+    let committed = shard.committed
     let holders = groups.admitJobs(to: index, within: shard.memory, shard.table) {
       $0.finish(offsets, progress, committed: committed)
     }
@@ -288,7 +309,7 @@ public final class GroupFeature: ShardFeature {
   private func finishJoining(_ name: GroupName, at edge: EdgeIdentity, isAccepted: Bool, _ shard: Shard) {
     if let index = groups.index(of: name) {
       if let progress = shard.table[name], isAccepted {
-        if !groups[index].isStarted { groups[index].begin(progress) }
+        groups.start(index, progress, committed: shard.committed)
       } else {
         groups[index].assignments.remove(edge, at: shard.now)
         // The group was refused, so nothing is stored about it.
@@ -302,11 +323,8 @@ public final class GroupFeature: ShardFeature {
   /// Assigns committed messages to the edges, as far as their credit allows.
   private func distribute(_ shard: Shard) {
     guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
-    let committed = shard.log.committed
-    guard shard.isSettled, !groups.isResting(at: shard.now, committed: committed) else { return }
-    for index in groups.beginTurn(with: shard.memory, shard.table, at: shard.now, committed: committed) {
-      serve(index, shard)
-    }
+    guard !groups.isResting(at: shard.now), shard.isSettled else { return }
+    for index in groups.beginTurn(with: shard.memory, shard.table, at: shard.now) { serve(index, shard) }
   }
 
   private func serve(_ index: Int, _ shard: Shard) {
@@ -314,9 +332,7 @@ public final class GroupFeature: ShardFeature {
     sendAssigned(index, progress, shard)
     var hasSkippedRead = false
     for kind in GroupScan.Kind.allCases {
-      guard let start = groups[index].scheduler.nextRead(kind, progress, committed: shard.log.committed) else {
-        continue
-      }
+      guard let start = groups[index].scheduler.nextRead(kind, progress, end: groups[index].end) else { continue }
       if groups.beginRead(kind, of: index, after: start) {
         read(kind, of: index, after: start, progress, shard)
       } else {
@@ -342,7 +358,8 @@ public final class GroupFeature: ShardFeature {
 
   private func sendAssigned(_ index: Int, _ progress: GroupProgress, _ shard: Shard) {
     guard groups[index].assignments.updateContacts(shard.contact) else { return }
-    var given = groups[index].scheduler.assign(progress, committed: shard.log.committed) { record in
+    let end = groups[index].end
+    var given = groups[index].scheduler.assign(progress, end: end) { record in
       record.withUnsafeBytes { shard.contents.isDeleted(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped)) }
     }
     if groups[index].gap != nil, given.isEmpty, let edge = groups[index].edgeWithMembers { given.append((edge, [])) }
@@ -350,8 +367,8 @@ public final class GroupFeature: ShardFeature {
       groups.lastServed = index
       // The scans take turns, but a link accepts the records of a push only in the order of the log.
       let deliveries = items.sorted { $0.job.offset < $1.job.offset }
-      let repeats = deliveries.lazy.map(\.job).filter { $0.attempt > 1 }.map {
-        RepeatedJob(JobAttempt($0.offset, $0.attempt), isSuspect: $0.isSuspect)
+      let repeats = deliveries.lazy.map(\.job).filter { $0.attempt > 1 || $0.releases > 0 }.map {
+        RepeatedJob(JobAttempt($0.offset, $0.attempt), isSuspect: $0.isSuspect, releases: Int($0.releases))
       }
       let push = GroupPush.assigned(progress.group, gap: groups[index].gap.take(), repeats: Array(repeats))
       shard.push(push, pieces: deliveries.map(\.record), to: edge)
@@ -360,15 +377,31 @@ public final class GroupFeature: ShardFeature {
 
   // MARK: Log entries
 
-  /// Writes the acknowledgements since the last tick to the log, with one command for each group.
+  /// Writes the acknowledgements and the retries since the last tick to the log.
   private func tick(_ shard: Shard) {
-    guard !groups.isResting(at: shard.now, committed: shard.log.committed), shard.meets(.appending) else { return }
-    var rangeCount = 0
-    for index in groups.entries.indices.reversed() {
-      if rangeCount > GroupCoordinator.rangesPerEntry { return }
-      rangeCount += appendAcknowledgements(index, shard)
+    guard !groups.awake.isEmpty, shard.meets(.appending) else { return }
+    var count = 0
+    // A group that ends gives its index to the last one.
+    for index in groups.awake.sorted(by: >) {
+      if count > GroupCoordinator.rangesPerEntry { return }
+      count += appendAcknowledgements(index, shard) + appendRetries(index, shard)
       if !groups[index].leaving.isEmpty { finishLeaving(index, shard) }
     }
+  }
+
+  /// Writes the retries of one group to the log, and returns their number. No request waits for them, and no account
+  /// pays for them, so a failing job is retried also when its owner may write nothing more.
+  private func appendRetries(_ index: Int, _ shard: Shard) -> Int {
+    guard groups[index].assignments.jobs.hasUnstored, shard.mayPropose else { return 0 }
+    let (name, number) = (groups[index].group, groups[index].number)
+    let retries = groups[index].assignments.removeUnstoredRetries(at: shard.now, time: shard.time)
+    shard.propose(.storeRetries(name, retries), for: .upkeep) { [self] result in
+      // A table that has no room would refuse them again in every tick.
+      guard let refusal = result.refusal, refusal != .overloaded else { return }
+      guard let index = groups.index(of: name), groups[index].number == number else { return }
+      groups[index].assignments.markUnstored(retries)
+    }
+    return retries.count
   }
 
   /// A worker sends its next acknowledgements when it has the answer to its last ones, so these do not wait for the
@@ -427,42 +460,75 @@ public final class GroupFeature: ShardFeature {
     groups[index].leaving.removeAll()
   }
 
-  /// Writes the progress of quiet groups, so that it stays within the retention, and removes groups without sessions.
+  // MARK: Maintenance
+
   private func maintain(_ shard: Shard) {
     guard shard.isSettled, shard.meets(.appending) else { return }
-    let wall = shard.time
-    for entry in groups.entries where entry.assignments.isFull {
-      guard let edge = entry.edgeWithMembers else { continue }
-      shard.push(GroupPush.limitReached(entry.group, jobs: entry.assignments.jobLimit), to: edge)
+    for index in groups.entries.indices where groups[index].assignments.isFull {
+      // The other groups of its owner may have made room.
+      groups.wake(index)
+      guard let edge = groups[index].edgeWithMembers else { continue }
+      shard.push(GroupPush.limitReached(groups[index].group, jobs: groups[index].assignments.jobLimit), to: edge)
     }
-    for entry in groups.entries where entry.isStarted && shard.mayPropose {
-      guard let progress = shard.table[entry.group], !reopening.contains(entry.group) else { continue }
-      if let range = entry.assignments.idleRange(cursor: progress.cursor),
-        progress.cursor < shard.log.expired || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
-      {
-        shard.propose(.markDone(entry.group, [range]), for: .upkeep)
-      } else if entry.assignments.members > 0,
-        wall.milliseconds - progress.updated.milliseconds >= GroupLimits.idleMilliseconds / 7
-      {
-        shard.propose(.open(entry.group), for: .upkeep)
-      }
-    }
-    let stored = shard.table.all
-    groups.countRangesWithoutEntry(of: stored)
-    for progress in stored where shard.mayPropose {
-      guard groups.hasEnded(progress, members: members(of: progress.group), at: shard.now) else { continue }
-      groups.remove(progress.group)
-      shard.propose(.close(progress.group), for: .upkeep)
-    }
-    for progress in shard.table.idle(since: WallTime(milliseconds: wall.milliseconds - GroupLimits.idleMilliseconds))
-    where shard.mayPropose {
-      if let index = groups.index(of: progress.group) {
-        guard groups[index].assignments.edges.isEmpty, groups[index].acknowledging.isEmpty,
-          groups[index].leaving.isEmpty
-        else { continue }
+    let (table, log) = (shard.table, shard.log)
+    groups.countJobsWithoutEntry(in: table)
+    for _ in 0..<min(table.count, Self.groupsPerMaintenance) where shard.mayPropose {
+      let progress = table.rows.values[nextMaintained % table.count]
+      nextMaintained = (nextMaintained + 1) % table.count
+      if hasEnded(progress, shard) {
         groups.remove(progress.group)
+        shard.propose(.close(progress.group), for: .upkeep)
+      } else {
+        forgetRetries(of: progress, upTo: log.trimmed, shard)
+        storeQuietProgress(progress, expired: log.expired, shard)
       }
-      shard.propose(.close(progress.group), for: .upkeep)
+    }
+  }
+
+  /// Whether all sessions of the group have ended, or nobody has used the group for a week.
+  private func hasEnded(_ progress: GroupProgress, _ shard: Shard) -> Bool {
+    let members = members(of: progress.group)
+    if groups.hasEnded(progress, members: members, at: shard.now) { return true }
+    return progress.updated.milliseconds < shard.time.milliseconds - GroupLimits.idleMilliseconds
+      && isUnused(progress.group)
+  }
+
+  private func isUnused(_ name: GroupName) -> Bool {
+    guard let index = groups.index(of: name) else { return true }
+    return groups[index].assignments.edges.isEmpty && groups[index].acknowledging.isEmpty
+      && groups[index].leaving.isEmpty
+  }
+
+  /// Frees the memory of the retries whose messages have expired, which could otherwise wait for 12 hours.
+  private func forgetRetries(of progress: GroupProgress, upTo trimmed: Offset, _ shard: Shard) {
+    guard let first = progress.retries.first, first.offset <= trimmed else { return }
+    if let index = groups.index(of: progress.group) {
+      guard isUnused(progress.group), !groups[index].waitsForLog, groups[index].acknowledgementsInFlight == 0,
+        groups[index].gap == nil
+      else {
+        return groups[index].assignments.endDelays(upTo: trimmed)
+      }
+      // The jobs are not marked as done, so the scan for the next member starts before them and reports the gap.
+      groups.remove(progress.group)
+    }
+    shard.propose(.forgetRetries(progress.group, upTo: trimmed), for: .upkeep)
+  }
+
+  /// Writes the progress of a group without messages, so that its cursor stays within the retention.
+  private func storeQuietProgress(_ progress: GroupProgress, expired: Offset, _ shard: Shard) {
+    guard let index = groups.index(of: progress.group), groups[index].isStarted, !reopening.contains(progress.group)
+    else { return }
+    let committed = shard.committed
+    // Storing progress counts as a use of the group, which would keep a group without members for ever.
+    if groups[index].assignments.members > 0 { groups[index].skipOtherTopics(upTo: committed) }
+    if let range = groups[index].assignments.idleRange(cursor: progress.cursor),
+      progress.cursor < expired || range.last.value - progress.cursor.value >= GroupCoordinator.idleEntries
+    {
+      shard.propose(.markDone(progress.group, [range]), for: .upkeep)
+    } else if groups[index].assignments.members > 0,
+      shard.time.milliseconds - progress.updated.milliseconds >= GroupLimits.idleMilliseconds / 7
+    {
+      shard.propose(.open(progress.group), for: .upkeep)
     }
   }
 
@@ -473,12 +539,6 @@ public final class GroupFeature: ShardFeature {
 
 extension GroupCoordinator.Entry {
   fileprivate var edgeWithMembers: EdgeIdentity? { assignments.edges.first { $0.members > 0 && $0.isAttached }?.edge }
-
-  fileprivate mutating func begin(_ progress: GroupProgress) {
-    assignments.begin(after: progress.cursor)
-    owner = progress.quotaOwner
-    isStarted = true
-  }
 
   fileprivate mutating func removeAcknowledging() -> [Requester] {
     defer { acknowledging.removeAll() }

@@ -13,13 +13,17 @@ internal import ShardAPI
 ///                          └──────────────────────────────────┘ move: its worker has reached another edge
 /// ```
 ///
-/// An acknowledgement ends a job in any state.
+/// A job that a new leader finds among the `StoredRetry`s begins as `restored`, which is a kind of `delayed`. An
+/// acknowledgement ends a job in any state.
 struct GroupJob {
   enum State: Equatable {
     /// An edge has returned the job untried. The job goes before all others.
     case waiting
     /// An attempt has failed. With nil the delay is over, and the job takes turns with new jobs.
     case delayed(until: Instant?)
+    /// Like `delayed`, but the failure happened under an earlier leader. That leader may have begun the next attempt
+    /// without storing anything, so an edge or a worker that says so is believed.
+    case restored(until: Instant?)
     /// A member at this edge has the job, or is about to get it. `keptUntil` is the end of the worker's latest
     /// extension, which must outlast the edge.
     case running(EdgeIdentity, keptUntil: Instant?)
@@ -40,6 +44,9 @@ struct GroupJob {
   }
 
   let offset: Offset
+  /// If the job has overtaken others: the offset after the group's previous message. Its done range begins there, so
+  /// that the ranges of neighbours merge.
+  let rangeStart: Offset
   private(set) var state: State
   /// The number of the running attempt, or else of the next one. No other place counts attempts.
   private(set) var attempt: Int
@@ -47,9 +54,9 @@ struct GroupJob {
   private(set) var bytes = 0
   /// See `Overtaking.publisher`. Nil until this leader has read the message.
   private(set) var publisher: UInt64?
-  /// If the job has overtaken others: the offset after the group's previous message. Its done range begins there, so
-  /// that the ranges of neighbours merge.
-  let rangeStart: Offset
+  /// How often workers have released the job in this attempt. A release keeps the attempt's number, so a worker names
+  /// this count too. Otherwise, a release that arrives twice would take the job from the next worker.
+  private(set) var releases: UInt16 = 0
   /// Another edge had the message before, and one of its MQTT sessions may still have it.
   private(set) var wasReassigned = false
   /// A worker has reported the last failure itself, so the job has not crashed that worker.
@@ -72,6 +79,19 @@ struct GroupJob {
     attempt = job.attempt
   }
 
+  /// A job whose retry an earlier leader has stored. `time` is the shard's clock at `now`. If that clock was set back,
+  /// the job still waits no longer than a worker can ask for.
+  init(restoring retry: StoredRetry, at now: Instant, time: WallTime) {
+    self.init(retry.offset)
+    let latest = time.milliseconds + Int64(GroupLimits.waitSeconds) * 1000
+    let delay = min(max(retry.due, time).milliseconds, latest) - time.milliseconds
+    state = .restored(until: delay > 0 ? now + .milliseconds(Int(delay)) : nil)
+    attempt = max(1, Int(retry.attempt))
+    releases = retry.releases
+    wasRetried = retry.wasRetried
+    wasReassigned = true
+  }
+
   /// A job that was done, and is to be done again.
   init(reopened offset: Offset) {
     self.init(offset)
@@ -81,9 +101,9 @@ struct GroupJob {
   var place: Place {
     switch state {
     case .running(let edge, _), .returning(let edge, _): .edge(edge)
-    case .delayed(let time?), .orphaned(let time?): .timer(time)
+    case .delayed(let time?), .restored(let time?), .orphaned(let time?): .timer(time)
     case .waiting, .orphaned(nil): .returned
-    case .delayed(nil): .retries
+    case .delayed(nil), .restored(nil): .retries
     }
   }
 
@@ -96,8 +116,29 @@ struct GroupJob {
   var isInAttempt: Bool {
     switch state {
     case .running, .orphaned: true
-    case .waiting, .delayed, .returning: false
+    case .waiting, .delayed, .restored, .returning: false
     }
+  }
+
+  /// Whether the change is the release of an earlier delivery of this attempt. A worker's count is higher than this
+  /// one if an earlier leader has not stored the last release.
+  func isRepeatedRelease(_ change: LeaseChange, of attempt: Int) -> Bool {
+    guard case .release(let earlier) = change else { return false }
+    return attempt == self.attempt && earlier < releases
+  }
+
+  /// `time` is the shard's clock at `now`.
+  func stored(at now: Instant, time: WallTime) -> StoredRetry {
+    let due: Instant? =
+      switch state {
+      case .delayed(let end), .restored(let end), .returning(_, let end): end
+      case .waiting, .running, .orphaned: nil
+      }
+    // Both clocks are cut to milliseconds, which must not make the retry early.
+    let delay = due.map { $0 > now ? ($0 - now).milliseconds + 2 : 0 } ?? 0
+    return StoredRetry(
+      offset: offset, due: WallTime(milliseconds: time.milliseconds + Int64(delay)), attempt: UInt16(clamping: attempt),
+      releases: releases, wasRetried: wasRetried)
   }
 
   // MARK: The leader's steps
@@ -115,6 +156,7 @@ struct GroupJob {
   mutating func endTimer() {
     switch state {
     case .delayed(.some): state = .delayed(until: nil)
+    case .restored(.some): state = .restored(until: nil)
     case .orphaned(.some): state = .orphaned(until: nil)
     default: preconditionFailure("the job has no timer")
     }
@@ -122,13 +164,20 @@ struct GroupJob {
 
   // MARK: What an edge says
 
+  /// An edge or a worker says that an earlier leader has begun this attempt.
+  mutating func inherit(attempt: Int) {
+    guard case .restored = state, attempt >= self.attempt else { return }
+    state = .orphaned(until: nil)
+    begin(attempt: attempt)
+  }
+
   /// The edge has returned the job, or has not listed it in a new attachment.
   mutating func takeBack(at now: Instant) {
     switch state {
     case .running(_, let keptUntil?) where keptUntil > now: state = .orphaned(until: keptUntil)
     case .running, .returning(_, nil): state = .waiting
     case .returning(_, let retryAt?): state = .delayed(until: retryAt)
-    case .waiting, .delayed, .orphaned: preconditionFailure("no edge has the job")
+    case .waiting, .delayed, .restored, .orphaned: preconditionFailure("no edge has the job")
     }
     bytes = 0
     wasReassigned = true
@@ -147,7 +196,7 @@ struct GroupJob {
     switch state {
     case .waiting: state = .running(edge, keptUntil: nil)
     case .orphaned(let keptUntil): state = .running(edge, keptUntil: keptUntil)
-    case .delayed(let retryAt): state = .returning(edge, retryAt: retryAt)
+    case .delayed(let retryAt), .restored(let retryAt): state = .returning(edge, retryAt: retryAt)
     case .running, .returning: preconditionFailure("an edge has the job")
     }
     wasAtEdge = true
@@ -163,10 +212,10 @@ struct GroupJob {
     let earlier: Instant? =
       switch state {
       case .running(_, let time), .orphaned(let time): attempt == self.attempt ? time : nil
-      case .waiting, .delayed, .returning: nil
+      case .waiting, .delayed, .restored, .returning: nil
       }
     state = .running(edge, keptUntil: keptUntil ?? earlier)
-    self.attempt = attempt
+    begin(attempt: attempt)
     wasAtEdge = true
   }
 
@@ -189,12 +238,19 @@ struct GroupJob {
     case .retry(let delay, _):
       countFailure(isReported: true)
       state = edge.map { .returning($0, retryAt: now + delay) } ?? .delayed(until: now + delay)
-    case .release: state = edge.map { .returning($0, retryAt: nil) } ?? .waiting
+    case .release(let earlier):
+      releases = UInt16(clamping: earlier + 1)
+      state = edge.map { .returning($0, retryAt: nil) } ?? .waiting
     }
   }
 
   private mutating func countFailure(isReported: Bool) {
-    attempt = min(attempt, GroupLimits.attempts) + 1
+    begin(attempt: min(attempt, GroupLimits.attempts) + 1)
     wasRetried = isReported
+  }
+
+  private mutating func begin(attempt: Int) {
+    if attempt != self.attempt { releases = 0 }
+    self.attempt = attempt
   }
 }

@@ -26,7 +26,19 @@ struct GroupJobs {
   /// Both are sorted.
   private(set) var returned: [Offset] = []
   private(set) var retries: [Offset] = []
+  /// The jobs that have failed or were released since they were last written to the log. For lookups only.
+  private var unstored: Set<Offset> = []
 
+  /// Takes jobs that are sorted by offset. Inserting 25,000 timers one by one would move gigabytes.
+  init(restoring jobs: [GroupJob] = []) {
+    all = jobs
+    for job in jobs {
+      if case .timer(let end) = job.place { timers.append(Timer(end: end, offset: job.offset)) } else { list(job) }
+    }
+    timers.sort { ($0.end, $0.offset) > ($1.end, $1.offset) }
+  }
+
+  var hasUnstored: Bool { !unstored.isEmpty }
   var count: Int { all.count }
   var firstTimerEnd: Instant? { timers.last?.end }
 
@@ -50,13 +62,16 @@ struct GroupJobs {
     precondition(index(of: job.offset) == nil, "the job exists")
     all.insert(job, at: index(from: job.offset))
     list(job)
+    if job.attempt > 1 { unstored.insert(job.offset) }
   }
 
   /// The job must exist.
   @discardableResult mutating func update<Value>(_ offset: Offset, _ change: (inout GroupJob) -> Value) -> Value {
     guard let index = index(of: offset) else { preconditionFailure("there is no such job") }
     unlist(all[index])
+    let attempt = all[index].attempt
     let value = change(&all[index])
+    if attempt != all[index].attempt { unstored.insert(offset) }
     list(all[index])
     return value
   }
@@ -64,7 +79,26 @@ struct GroupJobs {
   @discardableResult mutating func remove(_ offset: Offset) -> GroupJob? {
     guard let index = index(of: offset) else { return nil }
     unlist(all[index])
+    if hasUnstored { unstored.remove(offset) }
     return all.remove(at: index)
+  }
+
+  /// Takes the changes that are not in the log yet, in order, as many as fit into one command.
+  mutating func removeUnstored(at now: Instant, time: WallTime) -> [StoredRetry] {
+    let offsets = unstored.sorted()
+    unstored = Set(offsets.dropFirst(GroupLimits.rangesPerCommand))
+    return offsets.prefix(GroupLimits.rangesPerCommand).compactMap { self[$0]?.stored(at: now, time: time) }
+  }
+
+  mutating func markUnstored(_ offset: Offset) { if index(of: offset) != nil { unstored.insert(offset) } }
+
+  /// Ends the delays of the jobs up to this offset.
+  mutating func endDelays(upTo last: Offset) {
+    guard all.first.map({ $0.offset <= last }) == true else { return }
+    // In the order of the list, each timer is removed near its end.
+    for timer in timers.reversed() where timer.offset <= last && self[timer.offset]?.isInAttempt == false {
+      update(timer.offset) { $0.endTimer() }
+    }
   }
 
   mutating func endTimers(at now: Instant) {

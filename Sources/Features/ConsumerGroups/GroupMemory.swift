@@ -8,30 +8,34 @@ internal import ShardAPI
 struct GroupMemory {
   /// A group whose worker hangs keeps `creditBytes`. The other groups of its owner must still have room.
   private static let smallestShare = 4 * GroupLimits.creditBytes
-  /// What an unfinished job takes in `GroupJobs`, and in the done ranges.
+  /// What an unfinished job takes in `GroupJobs`, in the done ranges, and as a `StoredRetry`.
   static let bytesPerJob = 128
 
-  private let capacity: Int
+  private var capacity = 0
   private var total = 0
   /// For lookups only.
   private var held: [Owner: Int] = [:]
   /// Jobs have a share of their own, of the same size. Otherwise, the jobs that wait for a retry would leave no room
   /// to read them.
-  private var totalJobs = 0
+  private(set) var totalJobs = 0
   private var jobs: [Owner: Int] = [:]
 
-  init(_ memory: ShardMemory) { capacity = max(2 * Self.smallestShare, memory.queue) }
+  init(_ memory: ShardMemory) { limit(to: memory) }
+
+  mutating func limit(to memory: ShardMemory) { capacity = max(2 * Self.smallestShare, memory.queue) }
 
   mutating func add(_ bytes: Int, for owner: Owner) {
     guard bytes != 0 else { return }
     total += bytes
-    held[owner, default: 0] += bytes
+    let own = (held[owner] ?? 0) + bytes
+    held[owner] = own == 0 ? nil : own
   }
 
   mutating func add(jobs count: Int, for owner: Owner) {
     guard count != 0 else { return }
     totalJobs += count
-    jobs[owner, default: 0] += count
+    let own = (jobs[owner] ?? 0) + count
+    jobs[owner] = own == 0 ? nil : own
   }
 
   /// How many unfinished jobs a group may have that has `count` now, and how many more out of the order of the log.

@@ -22,6 +22,8 @@ public enum GroupLimits {
   public static let perShard = 1000
   /// Messages of one group and shard that are assigned to one event loop of an edge.
   public static let credit = 4096
+  /// The leases in one request to join: up to `credit` that a leader has confirmed, and as many that workers claim.
+  static let reportedLeases = 2 * credit
   /// The highest `limit` of a worker. Also how many messages all MQTT members at one event loop have together.
   public static let memberCredit = 256
   /// The size of the messages of one group and shard that one event loop holds. One message may exceed it. A message
@@ -36,9 +38,11 @@ public enum GroupLimits {
   /// ranges. The limit is more than twice `unfinished`, because a new leader can add ranges before it has reached those
   /// of its predecessor.
   public static let doneRanges = 65_536
+  /// The stored retries of a group in one shard. A leader knows all of them as unfinished jobs, so it stays far below.
+  static let retries = doneRanges
   /// The limit under which release 0.6.0 wrote its commands. They must have the same outcome when they are replayed.
   public static let doneRangesOfFirstFormat = 4096
-  /// Done ranges in one command.
+  /// Done ranges or retries in one command.
   public static let rangesPerCommand = 4096
   /// Finished messages of one group and shard that moved from one edge to another. The newest ones are remembered, up
   /// to this number.
@@ -55,6 +59,8 @@ public enum GroupLimits {
   public static let members = 1 << 20
   /// The highest `attempts` of a worker.
   public static let attempts = 1000
+  /// The releases of one attempt that are counted. See `GroupJob.releases`.
+  public static let releases = Int(UInt16.max)
   /// The longest `ackWait`, and the longest delay before a retry, in seconds.
   public static let waitSeconds = 12 * 3600
   /// When a worker's connection or edge ends, the worker has at least this long to name its jobs at another edge.

@@ -39,8 +39,7 @@ public enum GroupOperation: Sendable {
   case finish([Offset])
   case delete
   case reset(Offset)
-  /// Counts a failed delivery. The edge sends it before releasing the messages. The counts are only in the leader's
-  /// memory, so a new leader knows only those of the running jobs.
+  /// Counts a failed delivery. The edge sends it before releasing the messages.
   case countFailure([JobAttempt])
   case reopen(Offset)
   case create(after: Offset)
@@ -104,8 +103,9 @@ public enum LeaseChange: Sendable, Equatable {
   case extend(TimeSpan)
   /// The attempt has failed. `reason` is stored if it was the last one.
   case retry(after: TimeSpan, reason: String)
-  /// The worker has not tried the message, so the next delivery has the same attempt.
-  case release
+  /// The worker has not tried the message, so the next delivery has the same attempt. `earlier` is the
+  /// `GroupJob.releases` of the worker's delivery.
+  case release(earlier: Int)
 }
 
 /// The members of a group at one edge.

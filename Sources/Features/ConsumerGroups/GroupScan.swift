@@ -3,7 +3,7 @@ internal import ShardAPI
 
 /// One of the three places at which the leader reads the log for a group. Each holds one page at most.
 struct GroupScan {
-  enum Kind: CaseIterable {
+  enum Kind: UInt8, CaseIterable {
     /// Fetches the jobs that are due again, so that these need not stay in memory.
     case again
     /// See `Overtaking`.
@@ -40,9 +40,6 @@ struct GroupScan {
   private var state = State.idle
   /// The size of the last page. The same amount is reserved while the next page is being read.
   var pageBytes = 0
-  /// Whether the other scans must not wait for this one, because its last read gave no job or was not possible.
-  /// Otherwise, a scan through a long stretch without jobs would keep free workers from the jobs of the others.
-  var passesTurn = false
 
   var isIdle: Bool { if case .idle = state { true } else { false } }
   var first: Message? { if case .holding(let page, let next) = state { page.messages[next] } else { nil } }
@@ -57,7 +54,6 @@ struct GroupScan {
   mutating func finishRead(_ page: Page?) {
     guard case .reading = state else { preconditionFailure("the scan has not asked for a page") }
     state = page.flatMap { $0.messages.isEmpty ? nil : .holding($0, next: 0) } ?? .idle
-    passesTurn = true
   }
 
   /// Returns the end of the page if that was its last message.

@@ -7,19 +7,23 @@ internal import ShardAPI
 /// 2. New jobs and due retries take turns. So a flood of either kind cannot starve the other.
 /// 3. Among new jobs, those that may overtake go first (see `Overtaking`).
 ///
-/// A scan whose turn it is may need a page first. The others then wait, but for one read at most.
+/// A scan whose turn it is may need a page first. The others then wait, but for one read at most. See `ScanTurn`.
+///
+/// The parameter `end` is an offset after which the log has no message of the group.
 struct GroupScheduler {
   /// A job that was just assigned, and its message.
   typealias Delivery = (job: GroupJob, record: Bytes)
 
-  var assignments = GroupAssignments()
+  var assignments: GroupAssignments
   private var new = GroupScan()
   private var again = GroupScan()
   private var ahead = GroupScan()
-  private var isTurnOfRetries = true
+  private var turn = ScanTurn()
   /// Retries go round the log, and continue after this offset. Neighbours then share a page, and a job that fails
   /// without a delay does not come before all later ones each time.
   private var lastRetry = Offset.zero
+
+  init(restoring jobs: [GroupJob] = []) { assignments = GroupAssignments(restoring: jobs) }
 
   subscript(kind: GroupScan.Kind) -> GroupScan {
     get {
@@ -41,9 +45,9 @@ struct GroupScheduler {
   /// The size of the pages here, and of the copies at the edges.
   var heldBytes: Int { new.heldBytes + again.heldBytes + ahead.heldBytes + assignments.assignedBytes }
 
-  mutating func beginTurn(at now: Instant, _ progress: GroupProgress, committed: Offset) {
+  mutating func beginTurn(at now: Instant, _ progress: GroupProgress, end: Offset) {
     assignments.beginTurn(at: now, progress)
-    if assignments.overtaking.hasFailures, assignments.scanned >= committed,
+    if assignments.overtaking.hasFailures, assignments.scanned >= end,
       !assignments.jobs.all.contains(where: { $0.attempt > 1 })
     {
       endOvertaking()
@@ -51,13 +55,13 @@ struct GroupScheduler {
   }
 
   /// False if there is nothing to read or to assign, until the group or the log changes or a job's timer ends.
-  func mayHaveWork(_ progress: GroupProgress, committed: Offset) -> Bool {
+  func mayHaveWork(_ progress: GroupProgress, end: Offset) -> Bool {
     // No event says that pushes reach an edge again.
     if assignments.edges.contains(where: { !$0.isAttached }) { return true }
     let searchesEarly = assignments.overtaking.isActive || !assignments.jobs.retries.isEmpty
     guard assignments.hasCredit || (searchesEarly && assignments.members > 0) else { return false }
     return GroupScan.Kind.allCases.contains {
-      !self[$0].isIdle || position(of: $0, progress, committed: committed) != nil
+      !self[$0].isIdle || position(of: $0, progress, end: end) != nil
     }
   }
 
@@ -72,21 +76,21 @@ struct GroupScheduler {
   // MARK: Reading
 
   /// The offset after which this scan wants to read now, or nil.
-  func nextRead(_ kind: GroupScan.Kind, _ progress: GroupProgress, committed: Offset) -> Offset? {
-    guard self[kind].isIdle, let start = position(of: kind, progress, committed: committed) else { return nil }
+  func nextRead(_ kind: GroupScan.Kind, _ progress: GroupProgress, end: Offset) -> Offset? {
+    guard self[kind].isIdle, let start = position(of: kind, progress, end: end) else { return nil }
     // A scan that competes with another one searches while the workers are busy, to be ready when its turn comes.
     let searchesEarly = kind == .ahead || (kind == .new && !assignments.jobs.retries.isEmpty)
     return assignments.hasCredit || (searchesEarly && assignments.members > 0) ? start : nil
   }
 
   /// Where the scan continues; nil if it cannot find a job that may be assigned.
-  private func position(of kind: GroupScan.Kind, _ progress: GroupProgress, committed: Offset) -> Offset? {
+  private func position(of kind: GroupScan.Kind, _ progress: GroupProgress, end: Offset) -> Offset? {
     switch kind {
-    case .new: return assignments.scanned < committed && !assignments.isFull ? assignments.scanned : nil
+    case .new: return assignments.scanned < end && !assignments.isFull ? assignments.scanned : nil
     case .again: return (firstReturned ?? nextRetry).map { Offset($0.value - 1) }
     case .ahead:
       let start = max(assignments.overtaking.position, assignments.scanned)
-      return assignments.overtaking.isActive && start < committed && assignments.hasRoomAhead(progress) ? start : nil
+      return assignments.overtaking.isActive && start < end && assignments.hasRoomAhead(progress) ? start : nil
     }
   }
 
@@ -108,13 +112,23 @@ struct GroupScheduler {
     if kind == .ahead, assignments.overtaking.position < start { assignments.overtaking.move(to: start) }
   }
 
+  /// The scan wants to read, but there is no memory for its page.
+  mutating func postponeRead(_ kind: GroupScan.Kind) { turn.stopWaiting(for: kind) }
+
+  /// Ends a read that has failed, or for whose page there is no memory.
+  mutating func abandonRead(_ kind: GroupScan.Kind) {
+    self[kind].finishRead(nil)
+    turn.stopWaiting(for: kind)
+  }
+
   /// Ends a read with its page. Returns whether jobs that waited for an attempt are missing in the log.
   @discardableResult
   mutating func store(_ page: GroupScan.Page, of kind: GroupScan.Kind, after start: Offset, hasGap: Bool) -> Bool {
     self[kind].finishRead(page)
+    turn.stopWaiting(for: kind)
     switch kind {
     case .new: if page.messages.isEmpty { assignments.advance(to: page.end) }
-    case .again: again.passesTurn = page.end <= start
+    case .again: if page.end > start { turn.waitForRetries() }
     case .ahead:
       // No message may overtake the notice of a gap, which the scan for new jobs sends.
       if hasGap { endOvertaking() }
@@ -131,19 +145,19 @@ struct GroupScheduler {
   private mutating func endOvertaking() {
     assignments.overtaking = Overtaking()
     ahead.dropPage()
-    ahead.passesTurn = false
+    turn.endOvertaking()
   }
 
   // MARK: Assigning
 
   /// Assigns the messages of the pages, as far as the edges have credit.
-  mutating func assign(_ progress: GroupProgress, committed: Offset, isDeleted: (Bytes) -> Bool) -> [(
+  mutating func assign(_ progress: GroupProgress, end: Offset, isDeleted: (Bytes) -> Bool) -> [(
     edge: EdgeIdentity, items: [Delivery]
   )] {
     var deliveries: [(edge: EdgeIdentity, items: [Delivery])] = []
     while true {
       skipToCandidates(progress)
-      guard assignments.hasCredit, let kind = nextScan(progress, committed: committed), let message = self[kind].first
+      guard assignments.hasCredit, let kind = nextScan(progress, end: end), let message = self[kind].first
       else { return deliveries }
       guard !isDeleted(message.record) else {
         // The next read leaves the message out, and has the gap if there is one.
@@ -158,33 +172,32 @@ struct GroupScheduler {
 
   private mutating func assign(_ message: GroupScan.Message, of kind: GroupScan.Kind) -> GroupJob {
     switch kind {
-    case .new: assignments.overtaking.assignedInRow = 0
-    case .ahead: assignments.overtaking.assignedInRow += 1
-    case .again: if firstReturned == nil { lastRetry = message.offset }
+    case .new: turn.advance(after: .new)
+    case .ahead: turn.advance(after: .overtaking)
+    case .again where firstReturned != nil: turn.advance(after: .returned)
+    case .again:
+      turn.advance(after: .retry)
+      lastRetry = message.offset
     }
-    isTurnOfRetries = kind != .again || (isTurnOfRetries && firstReturned != nil)
-    // The scan ahead searches in the background, and gets its turn back only when it has found a job.
-    (new.passesTurn, again.passesTurn) = (false, false)
-    if kind == .ahead { ahead.passesTurn = false }
     let job = assignments.assign(message, rangeStart: kind == .ahead ? assignments.overtaking.lastMessage.next : nil)
     pass(message, of: kind)
     return job
   }
 
   /// The scan whose turn it is. It has a job, or its next page is worth waiting for.
-  private func nextScan(_ progress: GroupProgress, committed: Offset) -> GroupScan.Kind? {
-    func ifReady(_ kind: GroupScan.Kind) -> GroupScan.Kind? {
-      let mayHaveJob = self[kind].first != nil || !self[kind].passesTurn
-      return mayHaveJob && position(of: kind, progress, committed: committed) != nil ? kind : nil
+  private func nextScan(_ progress: GroupProgress, end: Offset) -> GroupScan.Kind? {
+    turn.first(hasReturnedJob: firstReturned != nil) { kind in
+      (self[kind].first != nil || turn.waits(for: kind)) && position(of: kind, progress, end: end) != nil
     }
-    if isTurnOfRetries || firstReturned != nil, let kind = ifReady(.again) { return kind }
-    let mayOvertake = assignments.overtaking.assignedInRow < Overtaking.maximumInRow
-    return (mayOvertake ? ifReady(.ahead) ?? ifReady(.new) : ifReady(.new) ?? ifReady(.ahead)) ?? ifReady(.again)
   }
 
   /// Passes over the messages of each page that its scan does not assign.
   private mutating func skipToCandidates(_ progress: GroupProgress) {
     while let message = new.first, !assignments.isNew(message.offset, progress) { pass(message, of: .new) }
+    // A new leader need not read the gigabytes that can be done between two retries.
+    if new.isIdle, let last = progress.endOfDoneRange(around: assignments.scanned.next) {
+      assignments.advance(to: last)
+    }
     while let message = ahead.first,
       !assignments.isNew(message.offset, progress) || assignments.overtaking.isDeprioritized(message.publisher)
     {

@@ -19,6 +19,11 @@ public struct GroupProgress: Sendable, Hashable {
   /// The entry that has last chosen the cursor. What was deleted before it is no gap; see `Cursor.known`.
   var known = Offset.zero
   public internal(set) var anonymousAccount: AccountID?
+  /// The unfinished jobs that a worker has failed or released, sorted by offset.
+  public internal(set) var retries: [StoredRetry] = []
+
+  /// What the group counts towards its owner's quota of jobs while the leader has no other state of it.
+  var storedJobs: Int { max(doneRanges.count, retries.count) }
 
   /// The session that has claimed the message at `offset`. O(log claims).
   public func owner(of offset: Offset) -> UInt64? {
@@ -27,11 +32,24 @@ public struct GroupProgress: Sendable, Hashable {
   }
 
   /// Whether the message at `offset` needs no further delivery. O(log ranges).
-  public func isDone(_ offset: Offset) -> Bool {
-    if offset <= cursor { return true }
+  public func isDone(_ offset: Offset) -> Bool { endOfDoneRange(around: offset) != nil }
+
+  /// Nil if the message at `offset` is not done.
+  func endOfDoneRange(around offset: Offset) -> Offset? {
+    if offset <= cursor { return cursor }
     let next = doneRanges.lowerBound { $0.first <= offset }
-    return next > 0 && doneRanges[next - 1].last >= offset
+    return next > 0 && doneRanges[next - 1].last >= offset ? doneRanges[next - 1].last : nil
   }
+}
+
+/// What the next leader must know about a job that will be delivered again. The fields are those of `GroupJob`.
+public struct StoredRetry: Sendable, Hashable {
+  let offset: Offset
+  /// The attempt begins at this time of the shard's clock, or later.
+  let due: WallTime
+  let attempt: UInt16
+  let releases: UInt16
+  let wasRetried: Bool
 }
 
 /// A message of a group, and the session that has received it. No other session may receive it.
@@ -62,6 +80,10 @@ public enum GroupCommand: Sendable, Hashable {
   case markDone(GroupName, [OffsetRange])
   /// The message at the offset is no longer done.
   case markUndone(GroupName, Offset)
+  /// Adds or replaces the retries of jobs that are not done. They must be in order.
+  case storeRetries(GroupName, [StoredRetry])
+  /// Removes the retries up to the offset, because their messages have expired.
+  case forgetRetries(GroupName, upTo: Offset)
 }
 
 /// The groups of one shard.
@@ -100,6 +122,9 @@ public struct GroupTable: RowTable {
     case .markUndone(let group, let offset): return markUndone(offset, of: group, limit: GroupLimits.doneRanges)
     case .reopen(let group, let offset):
       return markUndone(offset, of: group, limit: GroupLimits.doneRangesOfFirstFormat)
+    case .storeRetries(let group, let retries):
+      if rows.update(group, { $0.store(retries) }) == false { return .failure(.overloaded) }
+    case .forgetRetries(let group, let last): rows.update(group) { $0.retries.removeAll { $0.offset <= last } }
     case .close(let group): rows.remove(group)
     case .extendExpiry(let group, let seconds): rows.update(group) { $0.expiry = max($0.expiry, seconds) }
     case .reset(let group, let cursor):
@@ -128,11 +153,6 @@ public struct GroupTable: RowTable {
 
   public mutating func restore(_ progress: GroupProgress) -> Bool {
     count < GroupLimits.perShard && progress.isValid && rows.restore(progress)
-  }
-
-  /// Groups without acknowledgements and joins since `time`, in the same order on all replicas.
-  public func idle(since time: WallTime) -> [GroupProgress] {
-    rows.values.contains { $0.updated < time } ? all.filter { $0.updated < time } : []
   }
 }
 
@@ -163,7 +183,11 @@ extension GroupProgress: Row {
 
   /// Returns false and changes nothing if the result could have more than `limit` ranges. O(ranges).
   fileprivate mutating func markUndone(_ offset: Offset, limit: Int) -> Bool {
-    guard offset > .zero, isDone(offset) else { return true }
+    guard offset > .zero, isDone(offset) else {
+      // The job's acknowledgement was not stored yet. The job begins with its first attempt all the same.
+      retries.removeSubrange(indicesOfRetries(from: offset, to: offset))
+      return true
+    }
     guard doneRanges.count < limit else { return false }
     let before = Offset(offset.value - 1)
     if offset <= cursor {
@@ -211,6 +235,38 @@ extension GroupProgress: Row {
     cursor = reached
     doneRanges.replaceSubrange(start..<end, with: merged)
     updated = time
+    if let first = ranges.first?.first, let last = ranges.last?.last { removeDoneRetries(from: first, to: last) }
+    return true
+  }
+
+  private func indicesOfRetries(from first: Offset, to last: Offset) -> Range<Int> {
+    retries.lowerBound { $0.offset < first }..<retries.lowerBound { $0.offset <= last }
+  }
+
+  private mutating func removeDoneRetries(from first: Offset, to last: Offset) {
+    let indices = indicesOfRetries(from: first, to: last)
+    guard !indices.isEmpty else { return }
+    let kept = retries[indices].filter { !isDone($0.offset) }
+    retries.replaceSubrange(indices, with: kept)
+    if retries.isEmpty { retries = [] }
+  }
+
+  /// Returns false and changes nothing if the group would have too many retries.
+  fileprivate mutating func store(_ changed: [StoredRetry]) -> Bool {
+    let unfinished = changed.filter { !isDone($0.offset) }
+    guard let first = unfinished.first?.offset, let last = unfinished.last?.offset else { return true }
+    let indices = indicesOfRetries(from: first, to: last)
+    var merged: [StoredRetry] = []
+    var old = indices.lowerBound
+    for retry in unfinished {
+      while old < indices.upperBound, retries[old].offset <= retry.offset {
+        if retries[old].offset < retry.offset { merged.append(retries[old]) }
+        old += 1
+      }
+      merged.append(retry)
+    }
+    guard retries.count - indices.count + merged.count <= GroupLimits.retries else { return false }
+    retries.replaceSubrange(indices, with: merged)
     return true
   }
 
@@ -222,5 +278,6 @@ extension GroupProgress: Row {
     }
     return doneRanges.count <= GroupLimits.doneRanges && claims.count <= GroupLimits.claims
       && zip(claims, claims.dropFirst()).allSatisfy { $0.offset < $1.offset }
+      && !retries.contains { isDone($0.offset) }
   }
 }

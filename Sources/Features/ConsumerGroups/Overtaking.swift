@@ -30,7 +30,6 @@ struct Overtaking {
   private(set) var position = Offset.zero
   /// No message between this offset and `position` matches the filter.
   private(set) var lastMessage = Offset.zero
-  var assignedInRow = 0
 
   /// Nil without access control.
   static func publisher(of record: RecordView) -> UInt64? {

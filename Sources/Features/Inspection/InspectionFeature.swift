@@ -142,7 +142,11 @@ final class InspectionFeature: ShardFeature {
     while let name = round?.consumers.popLast() {
       if let consumer = shard.consumers[name] { return .consumer(consumer) }
     }
-    if let name = round?.groups.popLast() { return .group(name) }
+    let feature = shard.contents.feature(GroupFeature.self)
+    while let name = round?.groups.popLast() {
+      guard feature?.hasFinishedAll(name) == true else { return .group(name) }
+      groupLags[name] = Lag(measured: shard.time)
+    }
     // The pause is capped, so that a round that was delayed by an election does not stop measurements for long.
     let rest = TimeSpan.milliseconds((shard.now - began).milliseconds * InspectionLimits.restFactor)
     round = nil

@@ -13,7 +13,7 @@ public struct LeaseRequest {
       switch self {
       case .extend: ["ackWait"]
       case .retry: ["delay", "reason"]
-      case .release: []
+      case .release: ["releases"]
       }
     }
   }
@@ -31,7 +31,7 @@ public struct LeaseRequest {
     case .retry:
       let reason = json["reason"]?.string ?? "The worker has reported that its last attempt failed."
       change = .retry(after: try Self.delay(json["delay"]), reason: reason)
-    case .release: change = .release
+    case .release: change = .release(earlier: try Self.releases(json["releases"]))
     }
   }
 
@@ -87,6 +87,14 @@ public struct LeaseRequest {
       throw Problem(.badRequest, "'attempt' must be the number that the message's event had, such as 1.")
     }
     return attempt
+  }
+
+  private static func releases(_ json: JSONValue?) throws(Problem) -> Int {
+    guard let json, !json.isNull else { return 0 }
+    guard let releases = json.integer, (0...GroupLimits.releases).contains(releases) else {
+      throw Problem(.badRequest, "'releases' must be the number that the message's event had, or 0 if it had none.")
+    }
+    return releases
   }
 
   static func ackWait(seconds: Int?) throws(Problem) -> TimeSpan {

@@ -203,9 +203,9 @@ private final class WorkerRequest: RequestProtocol {
       stream.begin(request)
       WorkerStream(worker, stream, stream.isLines ? workers.lines : workers.events).begin(client)
     // The response follows in the next turn, with all that has arrived until then.
-    case .message(let record, let shard, let attempt):
+    case .message(let record, let shard, let attempt, let releases):
       if events.count == 0 { client.setTimer(after: .zero) }
-      client.context.renderer.adding(attempt: attempt) {
+      client.context.renderer.adding(attempt: attempt, releases: releases) {
         workers.poll.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &events)
       }
       client.reserve(events.count, in: &memory)
@@ -276,8 +276,8 @@ private final class WorkerStream: ClientProtocol {
 
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
     switch event {
-    case .message(let record, let shard, let attempt):
-      client.context.renderer.adding(attempt: attempt) {
+    case .message(let record, let shard, let attempt, let releases):
+      client.context.renderer.adding(attempt: attempt, releases: releases) {
         client.write(asChunk: stream.isChunked) {
           encoder.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &$0)
         }

@@ -108,7 +108,11 @@ extension MQTTSession {
     let groups = sharedSubscriptions.groups.filter { revoked.contains($0.name.filter) }.compactMap {
       sharedSubscriptions[$0]?.filter
     }
-    let lost = filters.filter { subscriptions[$0] != nil }.map(\.bytes) + groups
+    endSubscriptions(filters.filter { subscriptions[$0] != nil }.map(\.bytes) + groups, client)
+  }
+
+  /// Ends subscriptions that the client has had a SUBACK for, and tells the client.
+  func endSubscriptions(_ lost: [Bytes], _ client: Client) {
     // The notice can exceed the client's maximum packet size. The client would then believe that it is still subscribed.
     guard send(.revoked(lost), client) else { return accessEnded(.revoked, client) }
     // Unlike after UNSUBSCRIBE, a group keeps its messages for other members.

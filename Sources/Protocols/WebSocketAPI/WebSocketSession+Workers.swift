@@ -50,8 +50,8 @@ extension WebSocketSession {
     case .dismissed:
       removeWorkers { other, _ in other == id }
       send("unsubscribed", id: id, client)
-    case .message(let record, let shard, let attempt):
-      edge.renderer.adding(attempt: attempt) {
+    case .message(let record, let shard, let attempt, let releases):
+      edge.renderer.adding(attempt: attempt, releases: releases) {
         client.write { formats.plainEncoder.appendEvents(of: record.span, shard, isCurrent: false, id: id, into: &$0) }
       }
     case .gap(let gap): send("gap", id: id, client) { $0.members(of: gap) }

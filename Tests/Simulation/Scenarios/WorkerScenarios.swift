@@ -107,7 +107,7 @@ private final class ScriptedWorker: SimulatedClient {
       running[position] = job
       cluster.after(time) { self.finish(job) }
     case .retry(let delay): post("retry", #"{\#(name),"delay":\#(delay)}"#)
-    case .release: post("release", "{\(name)}")
+    case .release: post("release", #"{\#(name),"releases":\#(event["releases"] ?? "0")}"#)
     case .crash:
       running = [:]
       socket.take()?.close()
@@ -245,6 +245,57 @@ struct WorkerScenarios {
       #expect(workers.attempts.count == 40 && workers.attempts["job 9"] == [1, 2, 3])
       #expect(workers.attempts.values.allSatisfy { Set($0).count == $0.count && $0.allSatisfy { $0 <= 3 } })
       #expect(try cluster.stored("$tidings/failures") == ["job 9"])
+    }
+  }
+
+  enum Maintenance: CaseIterable { case killLeader, rollingRestart, split }
+
+  private func perform(_ maintenance: Maintenance, _ cluster: SimulatedCluster) throws {
+    switch maintenance {
+    case .killLeader: cluster.kill(try cluster.requireLeader())
+    case .split: try cluster.split(to: 2)
+    case .rollingRestart:
+      for node in cluster.brokers + cluster.edges {
+        try cluster.stop(node)
+        cluster.start(node)
+        try cluster.require(200, "GET", "/readyz/cluster")
+      }
+    }
+  }
+
+  @Test("Waiting retries keep their delays and attempts, and hold up no new job", arguments: Maintenance.allCases)
+  func retriesSurvive(maintenance: Maintenance) {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      let worker = ScriptedWorker(at: cluster.edges, limit: 8, cluster) {
+        $0.text == "new" || $0.attempt > 1 ? .done(after: .zero) : .retry(delaySeconds: 60)
+      }
+      defer { worker.stop() }
+      try cluster.publish(jobs(40))
+      try cluster.wait(until: "all jobs have failed") { worker.begun.count == 40 }
+      try cluster.wait(.seconds(2))
+      try perform(maintenance, cluster)
+      try cluster.publish(["new"])
+      try cluster.wait(until: "the new job has begun", within: .seconds(5)) { worker.begun.last?.text == "new" }
+      #expect([worker].attempts == once(jobs(40) + ["new"]))
+      try cluster.wait(until: "all jobs were retried", within: .seconds(60)) { worker.begun.count == 81 }
+      #expect(jobs(40).allSatisfy { [worker].attempts[$0] == [1, 2] })
+    }
+  }
+
+  @Test("A job that always fails has its five attempts through a rolling restart")
+  func attemptsThroughRestart() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      let worker = ScriptedWorker(at: cluster.edges, limit: 1, attempts: 5, cluster) { _ in .retry(delaySeconds: 3) }
+      defer { worker.stop() }
+      try cluster.publish(["bad"])
+      try cluster.wait(until: "the job has failed three times") { worker.begun.count == 3 }
+      try cluster.wait(.seconds(1))
+      try perform(.rollingRestart, cluster)
+      try cluster.retry(until: "the job is a dead letter") { try cluster.stored("$tidings/failures") == ["bad"] }
+      // A failure in the last moment of a leader is not stored, so the next leader can repeat that attempt.
+      let attempts = worker.begun.map(\.attempt)
+      #expect(attempts.starts(with: [1, 2, 3, 4]) && attempts == attempts.sorted(), "\(attempts)")
+      #expect(attempts.count <= 5 + cluster.brokers.count, "\(attempts)")
     }
   }
 

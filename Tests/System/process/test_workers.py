@@ -49,6 +49,13 @@ def acknowledge(node, job):
     )
 
 
+def retry_and_store(node, job, delay):
+    """No response waits for the entry that stores a retry, so this waits until the log has grown."""
+    end = int(node.publish("other", "")["position"].split(".")[1])
+    assert tell(node, "retry", job, delay=delay)[0] == 204
+    until(lambda: json.loads(node.get("/v1/cluster")[2])["shards"][0]["committed"] > end, PATIENCE)
+
+
 def test_since_applies_only_to_a_new_group():
     with Node() as node:
         node.publish("jobs/1", "old")
@@ -85,6 +92,7 @@ def test_refused_requests_change_nothing():
             ("extend", {}, "1 to 43200"),
             ("extend", {"ackWait": 1e30}, "1 to 43200"),
             ("release", {"attempt": 0}, "'attempt'"),
+            ("release", {"releases": -1}, "'releases'"),
             ("release", {"position": 3}, "'position'"),
         ]:
             status, detail = tell(node, action, second, **members)
@@ -92,6 +100,52 @@ def test_refused_requests_change_nothing():
         assert tell(node, "release", second)[0] == 204
         again = [poll(node, "wait=30")[0] for _ in range(2)]
         assert [(job["data"], job["attempt"]) for job in again] == [("running", 2), ("waiting", 1)]
+
+
+def test_repeated_release():
+    """A release that arrives twice does not take the job from its second worker"""
+    with Node() as node:
+        node.publish("jobs/1", "job")
+        (first,) = poll(node, "since=earliest&wait=30&ackWait=600")
+        assert tell(node, "release", first)[0] == 204
+        (second,) = poll(node, "wait=30&ackWait=600")
+        assert tell(node, "release", first)[0] == 409
+        assert (second["attempt"], second["releases"]) == (1, 1)
+        assert tell(node, "release", second, releases=1)[0] == 204
+        assert [(job["attempt"], job["releases"]) for job in poll(node, "wait=30")] == [(1, 2)]
+
+
+def test_retries_survive_a_restart():
+    """After a restart, one retry still waits, and another one has its next attempt"""
+    with Node(shards=1) as node:
+        for text in ("later", "now"):
+            node.publish("jobs/1", text)
+        later, now = (poll(node, "since=earliest&wait=30&ackWait=600")[0] for _ in range(2))
+        retry_and_store(node, later, delay=3600)
+        retry_and_store(node, now, delay=0)
+        node.kill()
+        node.start()
+        node.publish("jobs/1", "new")
+        jobs = []
+        while len(jobs) < 2:
+            jobs += poll(node, "wait=30&limit=9&ackWait=600")
+        assert sorted((job["data"], job["attempt"]) for job in jobs) == [("new", 1), ("now", 2)]
+
+
+def test_false_claims_behind_many_jobs():
+    """A worker's false claims are refuted also if its event loop has 4,096 real jobs, as many as one report to the leader takes"""
+    with Node("--event-loops", "1", shards=1) as node:
+        batch = json.dumps([{"topic": "jobs/1", "data": "job"}] * 512)
+        for _ in range(8):
+            assert node.request("POST", "/v1/publish", batch, timeout=PATIENCE)[0] == 200
+        taken = 0
+        while taken < 4096:
+            taken += len(poll(node, "since=earliest&wait=30&limit=256&ackWait=600"))
+        socket = WebSocket(node.port)
+        claims = [f"0.{offset}" for offset in range(1_000_000, 1_000_100)]
+        socket.subscribe("jobs/#", group="g", holding=[f"{claim}:1:jobs/1" for claim in claims], ackWait=600)
+        assert [job["position"] for _ in claims for job in socket.message("lost")["jobs"]] == claims
+        socket.close()
 
 
 def test_websocket():

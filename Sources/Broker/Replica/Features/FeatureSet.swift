@@ -17,7 +17,7 @@ final class FeatureSet {
   private let later: [(tag: FeatureTag, level: FormatLevel)]
   /// The cluster and the data directory have at least this level. Asking the directory takes a lock.
   private var usableLevel = FormatLevel.baseline
-  /// The features that receive `turnEnded`.
+  /// The features that receive `turnEnded` and the committed entries.
   fileprivate var turnObservers: [FeatureTag] = []
   /// For each feature, whether it receives the next tick.
   fileprivate var needsTick: [Bool]
@@ -130,6 +130,7 @@ struct ReplicaFeatureHost: FeatureHost {
       store.committed
     )
   }
+  var committed: Offset { store.committed }
   var memory: ShardMemory { writer.memory }
   var mayPropose: Bool { role.appendRefusal == nil && !writer.isBatchFull }
 
@@ -283,6 +284,10 @@ struct ReplicaFeatureHost: FeatureHost {
   func announce(_ event: ShardEvent) {
     if case .maintenance = event {} else { features.wakeAll() }
     for entry in features.all { entry.feature.receive(event, on: self) }
+  }
+
+  func announce(committed entries: Bytes) {
+    for tag in features.turnObservers { features[tag]?.receive(committed: entries, on: self) }
   }
 
   func endTurn() { for tag in features.turnObservers { features[tag]?.receive(.turnEnded, on: self) } }

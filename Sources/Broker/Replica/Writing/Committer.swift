@@ -109,6 +109,7 @@ final class Committer {
       service.fail("\(problem)", into: &output)
       return false
     }
+    if service.features.observesTurns { service.features.host.announce(committed: appended.bytes) }
     if role.settings.reportsCommits { output.commits.append(appended.bytes) }
     store.keep(appended, newEntries: store.committed.value - before.value, hasCommands: !answers.outcomes.isEmpty)
     return true

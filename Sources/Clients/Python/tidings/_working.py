@@ -48,7 +48,7 @@ class Job(Message):
     """A message that a worker has received. Its `cursor` is empty."""
 
     attempt: int = 1
-    """1 for the first delivery. A failover can reset it."""
+    """1 for the first delivery."""
 
 
 class DeadLetter(Exception):
@@ -88,6 +88,8 @@ class _Held:
     """A job that waits or runs here."""
 
     job: Job
+    releases: int
+    """How often workers have released this attempt. A release names that number, so that it is safe to repeat."""
     lost: Job | None = None
     """The delivery that the group no longer counts as this worker's."""
 
@@ -229,13 +231,13 @@ class Worker:
         if "attempt" not in event:
             return
         fields: tuple[Any, ...] = (*_message_fields(decode_message(event, "")), event["attempt"])
-        job = Job(*fields)
+        job, releases = Job(*fields), event.get("releases", 0)
         if job.type in NOT_JOBS:
             self._acknowledge(job)
         elif held := self._held.get(job.position):
-            held.job = job  # The group has given this worker a job that it has already.
+            held.job, held.releases = job, releases  # The group has given this worker a job that it has already.
         else:
-            held = self._held[job.position] = _Held(job)
+            held = self._held[job.position] = _Held(job, releases)
             self._waiting.append(held)
             self._start_handlers()
 
@@ -318,7 +320,8 @@ class Worker:
     def _release_waiting(self) -> None:
         """Call it when the stream has ended. Before that, the jobs would come back on it."""
         while self._waiting:
-            self._spawn(self._tell("release", self._drop(self._waiting.popleft())))
+            held = self._waiting.popleft()
+            self._spawn(self._tell("release", self._drop(held), releases=held.releases))
 
     def _own_jobs(self) -> list[Job]:
         return [held.job for held in self._held.values() if held.lost is not held.job][:MOST_JOBS]

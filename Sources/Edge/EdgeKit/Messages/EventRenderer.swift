@@ -16,7 +16,7 @@ public final class EventRenderer {
   /// A copy of `shardMap.inherited` for each shard. With it, rendering a new message does not touch the map, whose
   /// reference counts all event loops would contend for.
   private var inherited: [Offset]
-  private var attempt: Int?
+  private var job: (attempt: Int, releases: Int)?
   /// The current time by the clock of a record's shard. Without a clock, no time has passed.
   package var clock: (RecordView, ShardID) -> WallTime = { record, _ in record.time }
 
@@ -90,12 +90,12 @@ public final class EventRenderer {
 
   // MARK: Events
 
-  /// Adds the member `attempt` to the first event that `render` produces, in whichever format. A message that closes its
-  /// topic is two events, but only one job for a worker.
-  public func adding(attempt: Int, _ render: () -> Void) {
-    self.attempt = attempt
+  /// Adds the members `attempt` and `releases` to the first event that `render` produces, in whichever format. A message
+  /// that closes its topic is two events, but only one job for a worker.
+  public func adding(attempt: Int, releases: Int, _ render: () -> Void) {
+    job = (attempt, releases)
     render()
-    self.attempt = nil
+    job = nil
   }
 
   /// Appends an event as an object, on one line.
@@ -111,9 +111,10 @@ public final class EventRenderer {
     let payload = record.payload
     json.member("topic", text: record.topic)
     addPosition(shard, record.offset, record.time, to: &json)
-    if let attempt {
-      json.member("attempt", attempt)
-      self.attempt = nil
+    if let job {
+      json.member("attempt", job.attempt)
+      if job.releases > 0 { json.member("releases", job.releases) }
+      self.job = nil
     }
     if flags.contains(.sender) { json.member("sender", text: record.sender) }
     // The event that follows a closing message does not repeat its properties.

@@ -362,7 +362,7 @@ public final class GroupService: AttachedService {
   }
 
   public func isReporting(to shard: ShardID) -> Bool {
-    all.contains { group in group.memberships.contains { $0.shard == shard && $0.mustReport } }
+    all.contains { group in group.memberships.contains { $0.shard == shard && $0.dueReport == .jobs } }
   }
 
   private func complete(_ request: PendingRequest, _ result: Result<GroupAnswer, ShardError>, from shard: ShardID) {

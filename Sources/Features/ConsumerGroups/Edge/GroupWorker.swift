@@ -32,8 +32,9 @@ public final class GroupWorker: GroupMember {
     public let start: ReadQuery.Start?
     /// The name by which `GroupService.dismiss` finds the worker.
     public let id: String?
-    /// The worker keeps these jobs, and they count towards `limit`.
-    public let holding: [HeldJob]
+    /// The worker keeps these jobs, and they count towards `limit`. The list is emptied when the worker has joined,
+    /// because a lease keeps its worker in memory for up to 12 hours.
+    public fileprivate(set) var holding: [HeldJob]
 
     public init(
       group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int, start: ReadQuery.Start?, id: String?,
@@ -55,7 +56,7 @@ public final class GroupWorker: GroupMember {
     case started
     /// The worker has left the group.
     case refused(Problem)
-    case message(RecordView, ShardID, attempt: Int)
+    case message(RecordView, ShardID, attempt: Int, releases: Int)
     case gap(SubscriptionGap)
     /// A job that the worker has named, or has had since before a failover, is not the worker's any more.
     case lost(JobName, LostJob.Reason)
@@ -63,7 +64,10 @@ public final class GroupWorker: GroupMember {
     case dismissed
   }
 
-  public let options: Options
+  /// What a claim takes besides its topic: its lease, and its places in the tables and in a request.
+  private static let bytesPerClaim = 256
+
+  public private(set) var options: Options
   public let name: GroupName
   /// Receives the worker's events. It is released when the worker leaves.
   public var handler: ((Event, Client) -> Void)?
@@ -80,6 +84,8 @@ public final class GroupWorker: GroupMember {
   private var losses: [Event] = []
   /// A message on its last attempt. While the worker holds it, the worker gets no other message.
   private var lastAttempt: Position?
+  /// Charges the client for `options.holding`. The claims take it over.
+  private var claimMemory: Reservation?
 
   /// Joins a group of the client's owner. No event precedes the return. Call `leave` when the client ends or loses the
   /// permission for the filter.
@@ -92,6 +98,7 @@ public final class GroupWorker: GroupMember {
     self.handler = handler
     name = try service.name(options.group, options.filter, client)
     do { try client.checkWriteLimit() } catch { throw client.recorded(error) }
+    client.reserve(options.holding.reduce(0) { $0 + Self.bytesPerClaim + $1.topic.bytes.count }, in: &claimMemory)
     guard let start = options.start else {
       try joinWhenShardsAreKnown(client)
       return
@@ -122,11 +129,10 @@ public final class GroupWorker: GroupMember {
     let group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
     self.group = group
     group.waitingMembers.insert(key)
-    service.takeOver(options.holding, for: self, in: group)
+    let holding = exchange(&options.holding, with: [])
+    service.takeOver(holding, claimMemory.take(), for: self, in: group)
     // The earlier connection may have delivered it alone, and it must stay alone.
-    if positions.count == 1, options.attempts > 1,
-      options.holding.contains(where: { $0.name.attempt >= options.attempts })
-    {
+    if positions.count == 1, options.attempts > 1, holding.contains(where: { $0.name.attempt >= options.attempts }) {
       lastAttempt = positions.first
     }
   }
@@ -161,7 +167,13 @@ public final class GroupWorker: GroupMember {
   /// leases expire. An extended lease always lasts to its end.
   public func leave(keepingMessages: Bool = false) {
     handler = nil
+    losses = []
     guard let group else { return }
+    // If a claim is true and the leader has heard it, the leader keeps the job for the worker. An edge that stops
+    // keeps the claims for a new leader, like the leases that it hands over: their workers did not choose to leave.
+    for position in positions.inOrder where group.leases[position]?.state == .claimed && !service.edge.isDraining {
+      service.endLease(of: position, in: group, .released)
+    }
     for position in positions.inOrder where group.leases[position]?.state == .delivered {
       if service.edge.isDraining {
         service.handOver(position, in: group)
@@ -173,6 +185,8 @@ public final class GroupWorker: GroupMember {
         group.leases[position]?.shorten(to: service.edge.now + GroupLimits.reconnectTime)
       }
     }
+    // The remaining leases keep this object, and the set would keep room for all claims.
+    positions = Set(Array(positions))
     self.group = nil
     service.leave(group, key, isPermanent: false)
   }
@@ -184,7 +198,7 @@ public final class GroupWorker: GroupMember {
   /// anyway.
   public func acknowledge(_ position: Position) -> Bool {
     // The leader does not check what an edge acknowledges, and a claim can name any position.
-    guard let group, positions.contains(position), group.leases[position]?.state != .claimed else { return false }
+    guard let group, positions.contains(position), group.leases[position]?.isClaim == false else { return false }
     service.endLease(of: position, in: group, .acknowledged)
     return true
   }
@@ -204,7 +218,7 @@ public final class GroupWorker: GroupMember {
       countedBytes: record.length)
     group.add(lease, at: position)
     client.countDelivery(of: record)
-    handler?(.message(record, group.shard(of: message), attempt: message.attempt), client)
+    handler?(.message(record, group.shard(of: message), attempt: message.attempt, releases: message.releases), client)
     return .leased
   }
 

@@ -37,6 +37,10 @@ extension SharedGroup {
     guard let lease = leases.removeValue(forKey: position) else { return }
     memberships[lease.shardIndex].countedBytes -= lease.countedBytes
     if !lease.hasFailed { freePlace(of: lease, at: position) }
+    // A dictionary keeps the memory of its peak, such as a flood of false claims.
+    if leases.capacity > 8 * max(leases.count, GroupLimits.memberCredit) {
+      leases = Dictionary(uniqueKeysWithValues: leases.map { ($0.key, $0.value) })
+    }
   }
 
   /// The worker gets its place back at once, and the job waits for the dead-letter queue.
@@ -56,7 +60,7 @@ extension SharedGroup {
   func reportDeliveries(_ shardIndex: Int) {
     for position in leases.filter({ $0.value.shardIndex == shardIndex && $0.value.countedBytes > 0 }).keys.inOrder {
       leases[position]?.countedBytes = 0
-      memberships[shardIndex].delivered.append(position.offset)
+      memberships[shardIndex].outbox.delivered.append(position.offset)
     }
     memberships[shardIndex].countedBytes = 0
   }
@@ -111,6 +115,6 @@ extension SharedGroup {
   func releaseQueueIfWorkersAreBusy() {
     guard workers.count == members.count, freePlaces == 0 else { return }
     for message in exchange(&queue, with: []) { release(message) }
-    for index in memberships.indices { memberships[index].mustLowerCredit = true }
+    for index in memberships.indices { memberships[index].require(.lowerCredit) }
   }
 }

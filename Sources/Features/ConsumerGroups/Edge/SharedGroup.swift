@@ -18,54 +18,12 @@ public final class SharedGroup {
     var attempt = 1
     /// See `RepeatedJob.isSuspect`.
     var isSuspect = false
+    /// See `GroupJob.releases`.
+    var releases = 0
     var arrival = Instant.zero
 
     func shard(in map: ShardMap) -> ShardID {
       record.withRecord { map.shard(of: $0.topic) }
-    }
-  }
-
-  /// This edge's membership in the group at one shard.
-  struct ShardMembership {
-    var shard: ShardID
-    /// The leader has answered, and assigns messages to this edge.
-    var isJoined = false
-    /// The numbers that the leader received last; nil if it is not known what the leader has.
-    var reported: (members: Int, credit: Int)? = (0, 0)
-    /// The leader must be told what is held or leased, also if no member is left.
-    var mustReport = false
-    /// The leader must be told the credit, also if that has fallen. See `nextOperations`.
-    var mustLowerCredit = false
-    var isWaitingToJoin = false
-    /// The expiry that the leader received last.
-    var reportedExpiry: UInt32 = 0
-    /// The expiry that the leader has confirmed.
-    var confirmedExpiry: UInt32 = 0
-    /// The leader has refused the membership. The request is repeated later.
-    var isRefused = false
-    /// Messages that MQTT clients have received and not acknowledged.
-    var held: [Offset: Message] = [:]
-    /// The held messages from before the last attachment. Another edge may have had them too.
-    var doubtful: Set<Offset> = []
-    /// The number of leases whose attempt is not over, and the sum of `WorkerLease.countedBytes`.
-    var runningJobs = 0
-    var countedBytes = 0
-    /// To be sent to the leader.
-    var acknowledged: [Offset] = []
-    var delivered: [Offset] = []
-    var released: [Offset] = []
-    /// Those of them that a worker had.
-    var failed: [JobAttempt] = []
-    /// The releases that were sent and have no answer yet.
-    var releasing: [[Offset]] = []
-    /// The extensions for jobs that workers keep although this edge stops.
-    var handedOver: [GroupOperation] = []
-    /// The number of unanswered requests.
-    var pendingRequests = 0
-
-    var hasUnsent: Bool { !acknowledged.isEmpty || !released.isEmpty || !delivered.isEmpty || reported == nil }
-    var isIdle: Bool {
-      reported?.members == 0 && held.isEmpty && !hasUnsent && pendingRequests == 0 && !isWaitingToJoin
     }
   }
 
@@ -124,7 +82,7 @@ public final class SharedGroup {
 
   /// Whether a member will receive each message that is published from now on, even while the stored sessions here are
   /// disconnected.
-  public var isLive: Bool { memberships.allSatisfy { $0.isJoined && $0.confirmedExpiry >= expiry } }
+  public var isLive: Bool { memberships.allSatisfy { $0.isLive(withExpiry: expiry) } }
   var isFinished: Bool { members.isEmpty && queue.isEmpty && leases.isEmpty && memberships.allSatisfy(\.isIdle) }
 
   func shardIndex(of shard: ShardID) -> Int? { memberships.firstIndex { $0.shard == shard } }
@@ -160,18 +118,12 @@ public final class SharedGroup {
 
   /// The shard's leader may not know this edge any more. It assigns the messages in the queue again.
   func detach(_ index: Int) {
-    memberships[index].isJoined = false
-    memberships[index].doubtful = Set(memberships[index].held.keys)
+    memberships[index].detach()
     queue.removeAll { shardIndex(of: $0) == index }
     lastAttempts.removeAll { shardIndex(of: $0) == index }
   }
 
-  func reportAgain(_ index: Int) {
-    memberships[index].mustReport = true
-    memberships[index].isRefused = false
-    // An administrator may have removed the group, and its expiry with it.
-    memberships[index].reportedExpiry = 0
-  }
+  func reportAgain(_ index: Int) { memberships[index].reportAgain() }
 
   // MARK: Messages
 
@@ -185,7 +137,7 @@ public final class SharedGroup {
     let queued = Set((queue + lastAttempts).lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
     // A release that the leader has not answered may still arrive, or arrive again. It then takes back the new
     // assignment too. The answer to a release comes before any assignment that the release has caused.
-    let returning = Set(memberships[shardIndex].released + memberships[shardIndex].releasing.joined())
+    let returning = Set(memberships[shardIndex].outbox.released + memberships[shardIndex].outbox.releasing.joined())
     for piece in pieces {
       var start = 0
       piece.withUnsafeBytes { memory in
@@ -200,7 +152,8 @@ public final class SharedGroup {
               Message(
                 offset: record.offset, record: whole, source: (shardIndex, map.count),
                 attempt: repeats[record.offset]?.job.attempt ?? 1,
-                isSuspect: repeats[record.offset]?.isSuspect ?? false, arrival: now))
+                isSuspect: repeats[record.offset]?.isSuspect ?? false, releases: repeats[record.offset]?.releases ?? 0,
+                arrival: now))
             memberships[shardIndex].doubtful.remove(record.offset)
           }
           start += record.length
@@ -225,13 +178,13 @@ public final class SharedGroup {
   /// The message is done. No other member receives it.
   public func acknowledge(_ message: Message) {
     memberships[shardIndex(of: message)].held[message.offset] = nil
-    memberships[shardIndex(of: message)].acknowledged.append(message.offset)
+    memberships[shardIndex(of: message)].outbox.acknowledged.append(message.offset)
   }
 
   /// The shard's leader must assign the message to another member.
   public func release(_ message: Message) {
     memberships[shardIndex(of: message)].held[message.offset] = nil
-    memberships[shardIndex(of: message)].released.append(message.offset)
+    memberships[shardIndex(of: message)].outbox.released.append(message.offset)
   }
 
   /// The client that had the message is gone, so another one can receive the message. If the contact to the leader was
@@ -260,7 +213,7 @@ public final class SharedGroup {
   }
 
   private func releaseQueue() {
-    for message in queue { memberships[shardIndex(of: message)].released.append(message.offset) }
+    for message in queue { memberships[shardIndex(of: message)].outbox.released.append(message.offset) }
     queue.removeAll()
   }
 
@@ -277,7 +230,7 @@ public final class SharedGroup {
     detach(index)
     reportAgain(index)
     memberships[index].isWaitingToJoin = false
-    memberships[index].released = []
+    memberships[index].outbox.released = []
     guard newMap.overlaps(name.filter, child) else { return nil }
     guard newMap.overlaps(name.filter, parent) else {
       memberships[index].shard = child
@@ -286,7 +239,7 @@ public final class SharedGroup {
     var added = memberships[index]
     added.shard = child
     added.pendingRequests = 0
-    added.releasing = []
+    added.outbox.releasing = []
     added.held = added.held.filter { $0.value.shard(in: newMap) == child }
     for offset in added.held.keys { memberships[index].held[offset] = nil }
     memberships.append(added)
@@ -299,115 +252,66 @@ public final class SharedGroup {
   func nextOperations(
     for shardIndex: Int, credit: Int?, freePlaces: Int? = nil, mayJoin: Bool = true, at now: Instant = .zero
   ) -> [GroupOperation] {
-    var membership = memberships[shardIndex]
-    defer { memberships[shardIndex] = membership }
     let ofWorkers =
-      membership.runningJobs + lastAttempts.count { self.shardIndex(of: $0) == shardIndex } + (freePlaces ?? 0)
-    let credit = min(min(credit ?? membership.held.count, GroupLimits.memberCredit) + ofWorkers, GroupLimits.credit)
-    let members = min(self.members.count, GroupLimits.members)
-    var operations = parts(of: exchange(&membership.acknowledged, with: [])).map { GroupOperation.acknowledge($0) }
-    // A report no longer lists these jobs, so after it the leader would take them for untried.
-    operations += parts(of: exchange(&membership.failed, with: [])).map { .countFailure($0) }
-    if members == 0, membership.mustReport, membership.held.isEmpty {
-      membership.mustReport = leases.values.contains { $0.shardIndex == shardIndex }
-    }
-    let isMember = members > 0 && !membership.isRefused
-    // A job from one shard takes a place that the other shards could fill too. Telling them would cost a request to
-    // each shard for each job, so they hear of it only when jobs have had to wait.
-    let lowersCredit = freePlaces == nil || membership.mustLowerCredit
-    let reported = membership.reported ?? (0, 0)
-    let hasChanged =
-      members != reported.members || credit > reported.credit || (credit < reported.credit && lowersCredit)
-    if membership.mustReport || (isMember && hasChanged) {
+      memberships[shardIndex].runningJobs + lastAttempts.count { self.shardIndex(of: $0) == shardIndex }
+      + (freePlaces ?? 0)
+    let ofSessions = min(credit ?? memberships[shardIndex].held.count, GroupLimits.memberCredit)
+    let offer = ShardMembership.Offer(
+      members: min(members.count, GroupLimits.members), credit: min(ofSessions + ofWorkers, GroupLimits.credit))
+    var operations = memberships[shardIndex].outbox.removeEndedAttempts()
+    if memberships[shardIndex].mustJoin(with: offer, hasWorkers: freePlaces != nil),
+      !members.isEmpty || hasJobs(of: shardIndex)
+    {
       guard mayJoin else {
-        membership.isWaitingToJoin = true
+        memberships[shardIndex].isWaitingToJoin = true
         return operations
       }
-      membership.mustReport = false
-      if members > 0 { membership.reported = (members, credit) }
-      operations.append(.join(report(shardIndex, members: members, credit: credit, at: now)))
+      memberships[shardIndex].didSend(offer)
+      operations.append(.join(report(shardIndex, offer, at: now)))
     }
-    membership.mustLowerCredit = false
-    if isMember, expiry > membership.reportedExpiry {
-      membership.reportedExpiry = expiry
-      operations.append(.extendExpiry(seconds: expiry))
+    memberships[shardIndex].finishReport()
+    if !members.isEmpty, let operation = memberships[shardIndex].extendExpiry(to: expiry) {
+      operations.append(operation)
     }
-    operations += exchange(&membership.handedOver, with: [])
-    operations += parts(of: exchange(&membership.delivered, with: [])).map { .delivered($0) }
-    let releases = parts(of: exchange(&membership.released, with: []))
-    membership.releasing += releases
-    operations += releases.map { .release($0) }
-    if members == 0, membership.reported?.members != 0 {
-      membership.reported = (0, 0)
-      membership.isJoined = false
-      // Without members, the group can end. The next member would then create one without an expiry.
-      membership.reportedExpiry = 0
-      membership.confirmedExpiry = 0
-      operations.append(.leave(isPermanent: hasLeftPermanently))
+    operations += memberships[shardIndex].outbox.removeRest()
+    if members.isEmpty, let operation = memberships[shardIndex].leave(isPermanent: hasLeftPermanently) {
+      operations.append(operation)
     }
     return operations
   }
 
-  private func report(_ shardIndex: Int, members: Int, credit: Int, at now: Instant) -> GroupMembership {
-    let leased = leases.filter { $0.value.shardIndex == shardIndex }.sorted { $0.key.offset < $1.key.offset }
-    let holding = Array(memberships[shardIndex].held.keys) + leased.filter(\.value.hasFailed).map(\.key.offset)
-    let running = leased.filter { !$0.value.hasFailed }.prefix(GroupLimits.credit)
-    return GroupMembership(
-      members: members, credit: credit, holding: Array(holding.sorted().prefix(GroupLimits.offsets)),
-      leases: running.map { $0.value.report(of: $0.key.offset, at: now) })
+  private func hasJobs(of shardIndex: Int) -> Bool {
+    !memberships[shardIndex].held.isEmpty || leases.values.contains { $0.shardIndex == shardIndex }
   }
 
-  private func parts<Item>(of items: [Item]) -> [[Item]] {
-    stride(from: 0, to: items.count, by: GroupLimits.offsets).map {
-      Array(items[$0..<min(items.count, $0 + GroupLimits.offsets)])
-    }
+  private func report(_ shardIndex: Int, _ offer: ShardMembership.Offer, at now: Instant) -> GroupMembership {
+    let leased = leases.filter { $0.value.shardIndex == shardIndex }.sorted { $0.key.offset < $1.key.offset }
+    let holding = Array(memberships[shardIndex].held.keys) + leased.filter(\.value.hasFailed).map(\.key.offset)
+    // Claims have room of their own. Behind a full list of running jobs, the leader would never refute a false one.
+    let running = Array(leased.filter { !$0.value.hasFailed && !$0.value.isClaim }.prefix(GroupLimits.credit))
+    let claimed = Array(leased.filter(\.value.isClaim).prefix(GroupLimits.credit))
+    return GroupMembership(
+      members: offer.members, credit: offer.credit, holding: Array(holding.sorted().prefix(GroupLimits.offsets)),
+      leases: (running + claimed).map { $0.value.report(of: $0.key.offset, at: now) })
   }
 
   /// Handles a leader's reply to an operation. The reply to a claim is handled by the sender of the claim.
   func handleReply(_ operation: GroupOperation, _ shardIndex: Int, _ refusal: ShardError?) -> Answer {
+    memberships[shardIndex].handleReply(operation, refusal)
     switch operation {
-    // The next request to join replaces them.
-    case .join where refusal == .split, .delivered where refusal == .split: break
-    case .join(let membership):
-      guard membership.members > 0 else { break }
-      if let refusal {
-        memberships[shardIndex].isRefused = true
-        return refusal == .quotaExceeded || refusal == .overloaded ? .refused(refusal) : .nothing
-      }
-      memberships[shardIndex].isJoined = !members.isEmpty
-      return isLive ? .live : .nothing
-    case .acknowledge(let offsets):
-      // There was no leader for a long time. The acknowledgement is repeated until a leader receives it.
-      if refusal != nil { memberships[shardIndex].acknowledged += offsets }
-    case .release(let offsets):
-      if let index = memberships[shardIndex].releasing.firstIndex(of: offsets) {
-        memberships[shardIndex].releasing.remove(at: index)
-      }
-      if refusal != nil, refusal != .split { memberships[shardIndex].released += offsets }
-    case .countFailure(let jobs): if refusal != nil { memberships[shardIndex].failed += jobs }
-    case .delivered(let offsets): if refusal != nil { memberships[shardIndex].delivered += offsets }
-    case .extendExpiry(let seconds):
-      guard refusal == nil else {
-        memberships[shardIndex].reportedExpiry = 0
-        break
-      }
-      memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
-      return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset, .reject, .reopen, .create, .changeLeases, .dismiss, .fetch: break
-    case .leave: if refusal != nil { memberships[shardIndex].reported = nil }
+    case .join(let membership) where membership.members > 0:
+      guard let refusal else { return isLive ? .live : .nothing }
+      return refusal == .quotaExceeded || refusal == .overloaded ? .refused(refusal) : .nothing
+    case .extendExpiry: return refusal == nil && isLive ? .live : .nothing
+    default: return .nothing
     }
-    return .nothing
   }
 
   /// Releases messages that no member has accepted for a while, and repeats refused requests. Call this periodically.
   /// Returns true if there is something to send.
   func runMaintenance() -> Bool {
-    var hasOutput = members.isEmpty || memberships.contains(where: \.hasUnsent)
-    for shardIndex in memberships.indices where memberships[shardIndex].isRefused {
-      memberships[shardIndex].isRefused = false
-      memberships[shardIndex].reported = nil
-      hasOutput = true
-    }
+    for index in memberships.indices { memberships[index].endRefusal() }
+    let hasOutput = members.isEmpty || memberships.contains(where: \.hasUnsent)
     guard !queue.isEmpty else {
       idleRounds = 0
       return hasOutput
@@ -415,7 +319,7 @@ public final class SharedGroup {
     idleRounds += 1
     guard idleRounds > SharedGroup.idleRoundLimit else { return hasOutput }
     isStalled = true
-    for index in memberships.indices { memberships[index].mustLowerCredit = true }
+    for index in memberships.indices { memberships[index].require(.lowerCredit) }
     releaseQueue()
     return true
   }

@@ -19,8 +19,11 @@ public struct JobName: Sendable, Hashable {
 /// edge can get its leases here just by naming its jobs.
 struct WorkerLease {
   enum State: Equatable {
-    /// The worker has named the job when it joined, and the leader has not confirmed that yet.
+    /// The worker has named the job when it joined, and the leader has not confirmed that yet. Nothing but the
+    /// worker's word says that the job exists, so the lease ends with the worker's connection.
     case claimed
+    /// Like `claimed`, but the leader had assigned the job to this edge. The lease lasts to its end.
+    case reclaimed
     /// The lease also ends with the worker's connection.
     case delivered
     /// The lease lasts to its end, and the leader knows that end.
@@ -48,15 +51,19 @@ struct WorkerLease {
   private(set) var end: Instant
   /// The size of the message, while the leader still counts it towards `GroupLimits.creditBytes`.
   var countedBytes = 0
+  /// Charges the worker's connection for its claims, until the last of them is confirmed or has ended.
+  var claimMemory: Reservation?
 
+  var isClaim: Bool { state == .claimed || state == .reclaimed }
   var hasFailed: Bool { if case .failed = state { true } else { false } }
 
-  mutating func confirm() { if state == .claimed { state = .extended } }
+  mutating func confirm() { if isClaim { extend(until: end) } }
 
   mutating func extend(until time: Instant) {
     precondition(!hasFailed, "the attempt is over")
     state = .extended
     end = time
+    claimMemory = nil
   }
 
   mutating func shorten(to time: Instant) {
@@ -72,14 +79,14 @@ struct WorkerLease {
   func report(of offset: Offset, at now: Instant) -> LeaseReport {
     LeaseReport(
       JobAttempt(offset, attempt), keptFor: state == .delivered ? nil : max(.zero, end - now),
-      isClaim: state == .claimed)
+      isClaim: isClaim)
   }
 }
 
 extension GroupService {
   /// Gives a worker the leases of the jobs that it has named, and asks their leaders to confirm that. A job that is
   /// certainly not the worker's is reported at once.
-  func takeOver(_ held: [GroupWorker.HeldJob], for worker: GroupWorker, in group: SharedGroup) {
+  func takeOver(_ held: [GroupWorker.HeldJob], _ memory: Reservation?, for worker: GroupWorker, in group: SharedGroup) {
     for job in held {
       let shard = edge.shard(of: job.topic.bytes)
       guard edge.shardMap.holds(job.name.position, in: shard), let index = group.shardIndex(of: shard) else {
@@ -94,15 +101,17 @@ extension GroupService {
         worker.lose(job.name, .attemptOver)
         continue
       }
-      group.removeQueued(at: [position])
+      let wasAssigned = !group.removeQueued(at: [position]).isEmpty || (earlier?.state ?? .claimed) != .claimed
       // The edge's own word on the topic is worth more than the worker's.
       var lease = WorkerLease(
         worker: worker, topic: earlier?.topic ?? job.topic, attempt: job.name.attempt,
-        shardIndex: earlier?.shardIndex ?? index, state: .claimed, end: edge.now + worker.options.ackWait)
+        shardIndex: earlier?.shardIndex ?? index, state: wasAssigned ? .reclaimed : .claimed,
+        end: edge.now + worker.options.ackWait)
+      lease.claimMemory = memory
       lease.countedBytes = earlier?.countedBytes ?? 0
       group.removeLease(at: position)
       group.add(lease, at: position)
-      group.memberships[lease.shardIndex].mustReport = true
+      group.memberships[lease.shardIndex].require(.jobs)
     }
   }
 
@@ -117,6 +126,10 @@ extension GroupService {
     for report in reported where report.isClaim {
       let name = JobName(edge.shardMap.position(shard, report.job.offset), attempt: report.job.attempt)
       if group.lease(of: name) != nil { group.leases[name.position]?.confirm() }
+    }
+    // The request had no room for all claims.
+    if reported.count(where: \.isClaim) == GroupLimits.credit, let index = group.shardIndex(of: shard) {
+      group.memberships[index].require(.jobs)
     }
   }
 
@@ -145,16 +158,16 @@ extension GroupService {
     let allowed = lease.worker.options.attempts
     let wasLastAttempt = allowed > 0 && lease.attempt >= allowed
     switch end {
-    case .acknowledged: group.memberships[lease.shardIndex].acknowledged.append(position.offset)
+    case .acknowledged: group.memberships[lease.shardIndex].outbox.acknowledged.append(position.offset)
     case .finishedElsewhere: break
     // A client must not be able to fill the dead-letter queue with jobs that it has only named.
-    case .abandoned where lease.state != .claimed:
+    case .abandoned where !lease.isClaim:
       // The last attempt counts too, because it tells the leader whose messages fail.
-      group.memberships[lease.shardIndex].failed.append(JobAttempt(position.offset, lease.attempt))
+      group.memberships[lease.shardIndex].outbox.failed.append(JobAttempt(position.offset, lease.attempt))
       if wasLastAttempt { return giveUp(position, of: group, reason: "No worker has acknowledged it in time.") }
-      group.memberships[lease.shardIndex].released.append(position.offset)
+      group.memberships[lease.shardIndex].outbox.released.append(position.offset)
     case .retried(let reason) where wasLastAttempt: return giveUp(position, of: group, reason: reason)
-    case .abandoned, .retried, .released: group.memberships[lease.shardIndex].released.append(position.offset)
+    case .abandoned, .retried, .released: group.memberships[lease.shardIndex].outbox.released.append(position.offset)
     }
     group.removeLease(at: position)
   }
@@ -164,13 +177,16 @@ extension GroupService {
   func handOver(_ position: Position, in group: SharedGroup) {
     guard let lease = group.leases[position], lease.state == .delivered else { return }
     group.leases[position]?.extend(until: lease.end)
-    group.memberships[lease.shardIndex].handedOver.append(
+    group.memberships[lease.shardIndex].outbox.handedOver.append(
       .changeLeases([JobAttempt(position.offset, lease.attempt)], .extend(max(.zero, lease.end - edge.now))))
     schedule(group)
   }
 
   /// Ends the leases that are due, and serves workers whose connections were full.
   func maintainWorkers(of group: SharedGroup) {
+    guard !group.leases.isEmpty || group.isStalled || !group.queue.isEmpty || !group.lastAttempts.isEmpty else {
+      return
+    }
     let now = edge.now
     for position in group.leases.filter({ !$0.value.hasFailed && $0.value.end <= now }).keys.inOrder {
       endLease(of: position, in: group, .abandoned)

@@ -1,4 +1,5 @@
 internal import Clocks
+internal import ConsumerGroups
 internal import Core
 internal import EdgeKit
 internal import MQTT
@@ -273,7 +274,12 @@ extension MQTTSessionService {
     for held in saved {
       let identifier = held.identifier == 0 ? nil : held.identifier
       if let share = mqtt.groups.joinGroup(session, held.subscription, identifier, client) {
-        if share.code == .notAuthorized { lost.append(held.subscription.filter) }
+        // The permission may be gone, or the quota for groups used up. A shard can still refuse the group later.
+        if let group = share.group {
+          if !group.isLive { group.waitingMembers.insert(client.key) }
+        } else {
+          lost.append(held.subscription.filter)
+        }
         continue
       }
       // The rules may have changed since the client was connected, or it has not brought a grant.

@@ -61,8 +61,17 @@ final class MQTTGroupMember: GroupMember {
     switch event {
     case .gap(let gap, let shard): session.sendMQTTGap(gap, of: shard, for: group.name.filter, client)
     case .live: Self.stopWaiting(session, for: group, client)
-    case .refused:
+    case .refused(let refusal):
       guard let filter = session.sharedSubscriptions[group]?.filter else { return }
+      guard session.pending.subscribes.contains(where: { $0.groups.contains(ObjectIdentifier(group)) }) else {
+        // The subscription came with a resumed session, so no SUBACK can refuse it. An overload passes by itself.
+        if refusal == .overloaded {
+          group.waitingMembers.insert(client.key)
+        } else {
+          session.endSubscriptions([filter], client)
+        }
+        return
+      }
       for index in session.pending.subscribes.indices
       where session.pending.subscribes[index].groups.contains(ObjectIdentifier(group)) {
         session.pending.subscribes[index].rejected.insert(filter)

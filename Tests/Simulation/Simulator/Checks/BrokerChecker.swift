@@ -109,6 +109,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
           "\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
       }
       recordLogEnd(of: shard)
+      if !output.commits.isEmpty { observeLogForJobs(of: shard) }
     } catch { cluster.fail(error.text) }
     cluster.slowJobs?.observe(output, of: shard, on: machine, cluster)
     if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
@@ -118,6 +119,15 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     guard let since = leadsSince[shard] else { return }
     let map = cluster.ledger.map
     cluster.ledger.attempts.observe(reply, of: .init(shard: shard, since: since), in: map, at: cluster.now)
+  }
+
+  private func observeLogForJobs(of shard: ShardID) {
+    guard let since = leadsSince[shard] else { return }
+    let (leader, map) = (AttemptCheck.Leader(shard: shard, since: since), cluster.ledger.map)
+    guard cluster.ledger.attempts.awaitsLog(of: leader), let status = status(of: shard.index), status.isServing
+    else { return }
+    cluster.ledger.attempts.observeLog(
+      of: leader, last: status.raft.last, committed: status.committed, in: map, at: cluster.now)
   }
 
   private func check(_ reply: ReadReply, for edge: EdgeLoopID, of shard: ShardID) throws(CheckError) {

@@ -32,11 +32,13 @@ struct SimulatedWorker {
         }
         cluster.log("the HTTP worker receives attempt \(attempt) of \(position)")
         let map = cluster.ledger.map
-        let isExact = try cluster.ledger.attempts.checkDelivery(of: position, attempt: attempt, in: map)
+        let isExact = try cluster.ledger.attempts.checkDelivery(
+          of: position, attempt: attempt, in: map, wasRestored: cluster.report.restores > 0)
+        cluster.ledger.attempts.recordFailure(of: position, nextAttempt: attempt, at: cluster.now)
         if attempt > 1 { cluster.report.laterAttempts += 1 }
         if attempt > 1, isExact { cluster.report.exactLaterAttempts += 1 }
         guard cluster.clientRandom.below(5) > 0 else {
-          leaveUndone(position, attempt: attempt, filter, cluster)
+          leaveUndone(position, attempt: attempt, releases: event["releases"] ?? "0", filter, cluster)
           continue
         }
         let number = SimulatedMessage.number(in: event["data"] ?? "")
@@ -58,8 +60,13 @@ struct SimulatedWorker {
     }
   }
 
-  private func leaveUndone(_ position: Position, attempt: Int, _ filter: String, _ cluster: SimulatedCluster) {
-    let choices = [("extend", ",\"ackWait\":3"), ("retry", ",\"delay\":1.5"), ("retry", ""), ("release", ""), nil]
+  private func leaveUndone(
+    _ position: Position, attempt: Int, releases: String, _ filter: String, _ cluster: SimulatedCluster
+  ) {
+    let choices: [(String, String)?] = [
+      ("extend", ",\"ackWait\":3"), ("retry", ",\"delay\":5.5"), ("retry", ""),
+      ("release", ",\"releases\":\(releases)"), nil,
+    ]
     guard let (action, more) = choices[cluster.clientRandom.below(choices.count)] else { return }
     // Some requests arrive as the lease ends, or after the next delivery.
     cluster.after(.milliseconds(cluster.clientRandom.below(3) == 0 ? 1500 + cluster.clientRandom.below(2000) : 10)) {
@@ -71,6 +78,9 @@ struct SimulatedWorker {
         cluster.log(
           "the HTTP worker's \(action) of \(position) gets \(response.map { "\($0.status)" } ?? "no response")")
         if action == "release", response?.status == 204 { cluster.ledger.attempts.confirmRelease(of: position) }
+        if action == "retry", response?.status == 204 {
+          cluster.ledger.attempts.recordFailure(of: position, nextAttempt: attempt + 1, at: cluster.now)
+        }
         if let response, response.status != 404, response.status != 409 { _ = try isSuccess(response) }
       }
     }

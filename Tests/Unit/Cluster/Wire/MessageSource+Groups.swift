@@ -32,8 +32,8 @@ extension MessageSource {
     ]
     let pushes: [GroupPush] = [
       .assigned(group(), gap: gap), .finished(group(), [offset()]), .ended(group()),
-      .assigned(group(), gap: nil, repeats: [RepeatedJob(JobAttempt(Offset(4), 2), isSuspect: true)]),
-      .limitReached(group(), jobs: 256), .leasesChanged(group(), [JobAttempt(offset(), 3)], .release),
+      .assigned(group(), gap: nil, repeats: [RepeatedJob(JobAttempt(Offset(4), 2), isSuspect: true, releases: 1)]),
+      .limitReached(group(), jobs: 256), .leasesChanged(group(), [JobAttempt(offset(), 3)], .release(earlier: 2)),
       .dismissed(group(), worker: "w-1"),
     ]
     let pieces = [records(2, from: 5), records(1, from: 12)]

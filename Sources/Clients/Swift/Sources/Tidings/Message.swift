@@ -90,6 +90,8 @@ public struct Message: Sendable {
   public let correlationData: Data?
   /// Only for a job of a consumer group.
   let attempt: Int?
+  /// How often workers have released this attempt. A release names that number, so that it is safe to repeat.
+  let releases: Int?
 
   /// The payload as UTF-8 text.
   public var text: String { String(decoding: data, as: UTF8.self) }
@@ -141,11 +143,11 @@ extension Message {
     let responseTopic: String?
     let correlationData: String?
     let correlationBytes: Data?
-    let attempt: Int?
+    let attempt, releases: Int?
 
     enum CodingKeys: String, CodingKey {
       case topic, position, time, type, sender, retained, retain, ttl, properties, responseTopic, correlationData,
-        attempt
+        attempt, releases
       case correlationBytes = "correlationData_base64"
       case contentType = "datacontenttype"
       case bytes = "data_base64"
@@ -174,7 +176,7 @@ extension Message {
       properties: envelope.properties?.mapValues(\.all) ?? [:],
       responseTopic: envelope.responseTopic,
       correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) },
-      attempt: envelope.attempt)
+      attempt: envelope.attempt, releases: envelope.releases)
   }
 
   /// Finds the name of the field `data`, with the comma before it. A property can have the same name, so the fields are

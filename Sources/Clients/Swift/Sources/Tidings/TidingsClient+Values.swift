@@ -117,7 +117,7 @@ extension Message {
       expiresAt: Message.deadline(after: header("Tidings-TTL")), cursor: header("Tidings-Cursor"),
       properties: Dictionary(pairs ?? [], uniquingKeysWith: +),
       responseTopic: header("Tidings-Response-Topic").map(text),
-      correlationData: header("Tidings-Correlation-Data").map(Data.init(percentEncoded:)), attempt: nil)
+      correlationData: header("Tidings-Correlation-Data").map(Data.init(percentEncoded:)), attempt: nil, releases: nil)
   }
 }
 

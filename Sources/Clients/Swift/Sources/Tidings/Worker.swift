@@ -42,7 +42,7 @@ actor Worker {
     var positions: [String]?
     var jobs: [JobName]?
     var position, topic, reason, worker: String?
-    var attempt, ackWait: Int?
+    var attempt, releases, ackWait: Int?
     var delay: Double?
   }
 
@@ -303,7 +303,9 @@ actor Worker {
 
   /// Call this when the stream has ended. Before that, the jobs would come back on it.
   private func releaseWaiting() {
-    for job in waiting.compactMap(forget) { track { await self.report("release", of: job) } }
+    for job in waiting.compactMap(forget) {
+      track { await self.report("release", of: job, Fields(releases: job.message.releases)) }
+    }
     waiting = []
   }
 

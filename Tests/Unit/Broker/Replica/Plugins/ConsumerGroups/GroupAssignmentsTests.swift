@@ -110,10 +110,93 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
     }
     #expect(limits.map(\.inOrder) == [25_000, 4696, 256, 25_000])
     #expect(limits.map(\.outOfOrder) == [3072, 3072, 2816, 3072])
-    #expect(MemoryLayout<GroupJob>.stride + 2 * MemoryLayout<OffsetRange>.stride <= GroupMemory.bytesPerJob)
+    let stored = MemoryLayout<OffsetRange>.stride + MemoryLayout<StoredRetry>.stride
+    #expect(MemoryLayout<GroupJob>.stride + MemoryLayout<OffsetRange>.stride + stored <= GroupMemory.bytesPerJob)
+  }
+
+  // MARK: Stored retries
+
+  /// Lets the jobs up to `last` fail once, and continues at a new leader.
+  private func failOver(afterFailing last: UInt64, delay: TimeSpan, clockJump: TimeSpan = .zero) {
+    leader.join(1)
+    leader.assign(upTo: last)
+    leader.delivered.forEach { leader.retry($0, after: delay) }
+    #expect(leader.writeRetries() == Int(last))
+    leader.failOver(clockJump: clockJump)
+  }
+
+  @Test("A new leader keeps the delay and the attempt of a failed job, and a job that succeeds stores no retry")
+  func retryAtNewLeader() {
+    failOver(afterFailing: 2, delay: .seconds(60))
+    leader.join(2)
+    leader.wait(.seconds(59))
+    #expect(leader.assign(upTo: 3) == [2: [3]])
+    leader.acknowledge([3])
+    leader.wait(.seconds(2))
+    #expect(leader.assign(upTo: 3) == [2: [1, 2]] && leader.attempts == [2, 2] && !leader.delivered[0].isSuspect)
+    #expect(leader.writeRetries() == 0)
+    leader.acknowledge([1])
+    leader.write()
+    #expect(leader.progress.retries.map(\.offset) == [Offset(2)])
+  }
+
+  @Test("At a new leader, new jobs take turns with the retries that are due")
+  func turnsAtNewLeader() {
+    failOver(afterFailing: 100, delay: .zero)
+    leader.join(2, credit: 1)
+    var order: [UInt64] = []
+    for _ in 0..<8 {
+      order += leader.assign(upTo: 200)[2] ?? []
+      leader.acknowledge(order.suffix(1))
+    }
+    #expect(order == [1, 101, 2, 102, 3, 103, 4, 104])
+  }
+
+  @Test("A new leader believes that a stored retry is running, but not that the failed attempt is")
+  func runningRetryAtNewLeader() {
+    failOver(afterFailing: 3, delay: .zero)
+    let verdict = leader.join(2, leases: [lease(1, attempt: 2), lease(2, attempt: 1)])
+    #expect(verdict.lost.map(\.job.offset) == [Offset(2)])
+    #expect(leader.change(3, attempt: 2, .extend(.seconds(30))) == nil)
+    #expect(leader.assign(upTo: 3) == [2: [2]] && leader.attempts == [2])
+  }
+
+  @Test("A clock that was set back by a year delays a stored retry by 12 hours at most")
+  func clockSetBack() {
+    failOver(afterFailing: 1, delay: .seconds(5), clockJump: .seconds(-365 * 24 * 3600))
+    leader.join(2)
+    leader.wait(.seconds(GroupLimits.waitSeconds))
+    #expect(leader.assign(upTo: 1) == [2: [1]])
+  }
+
+  @Test("A job that is sent again from the dead-letter queue begins with attempt 1, also at the next leader")
+  func reopenedRetry() {
+    failOver(afterFailing: 1, delay: .zero)
+    leader.acknowledge([1])
+    leader.reopen(1)
+    leader.failOver()
+    leader.join(2)
+    #expect(leader.assign(upTo: 1) == [2: [1]] && leader.attempts == [1])
   }
 
   // MARK: Leases
+
+  @Test("A release that arrives twice does not take the job from its next worker", arguments: [false, true])
+  func repeatedRelease(atNewLeader: Bool) {
+    leader.join(1)
+    leader.assign(upTo: 1)
+    #expect(leader.change(1, attempt: 1, .release(earlier: 0)) == nil)
+    leader.release([1], from: 1)
+    if atNewLeader {
+      leader.writeRetries()
+      leader.failOver()
+      leader.join(1)
+    }
+    #expect(leader.change(1, attempt: 1, .release(earlier: 0)) != nil)
+    #expect(leader.assign(upTo: 1) == [1: [1]] && leader.attempts == [1] && leader.delivered[0].releases == 1)
+    #expect(leader.change(1, attempt: 1, .release(earlier: 0)) == .attemptOver)
+    #expect(leader.change(1, attempt: 1, .release(earlier: 1)) == nil)
+  }
 
   @Test("An extended job outlives its edge, and its attempt counts when the extension ends")
   func extendedWithoutEdge() {
@@ -132,7 +215,7 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
 
   @Test(
     "Only the running attempt of an unfinished job can be changed",
-    arguments: [LeaseChange.extend(.seconds(9)), .retry(after: .seconds(9), reason: ""), .release])
+    arguments: [LeaseChange.extend(.seconds(9)), .retry(after: .seconds(9), reason: ""), .release(earlier: 0)])
   func staleChanges(change: LeaseChange) {
     leader.join(1)
     #expect(leader.assign(upTo: 2) == [1: [1, 2]])
@@ -156,7 +239,7 @@ private func lease(_ offset: UInt64, attempt: Int, isClaim: Bool = false) -> Lea
       leader.join(1)
     }
     #expect(leader.assign(upTo: 3) == [1: [1, 3]])
-    #expect(leader.change(2, attempt: 4, .release) == nil)
+    #expect(leader.change(2, attempt: 4, .release(earlier: 0)) == nil)
     leader.release([2], from: 1)
     #expect(leader.assign(upTo: 3) == [1: [2]] && leader.attempts == [4])
   }
@@ -529,12 +612,15 @@ private final class GroupStorm {
   }
 
   /// The edges repeat acknowledgements that were not written. The new leader receives them before it assigns anything.
-  /// It learns only the attempts of the running jobs.
+  /// The attempt of a lost edge counts only when the job is assigned again, so the new leader does not know of it.
   private func changeLeader() {
     let (unwritten, cursor) = (leader.assignments.acknowledged, leader.progress.cursor)
     left.removeAll()
-    attempts = attempts.filter { offset, _ in edges.values.contains { $0.contains(offset) } }
-    leader.scheduler = GroupScheduler()
+    for job in leader.assignments.jobs.all where job.edge == nil && job.isInAttempt {
+      attempts[job.offset.value, default: 1] -= 1
+    }
+    leader.writeRetries()
+    leader.failOver()
     if random.below(2) == 0 { leader.assignments.begin(after: cursor) }
     leader.assignments.acknowledge(unwritten)
     for number in edges.keys.sorted() { join(number) }

@@ -89,6 +89,26 @@ final class GroupLeader {
     #expect(table.apply(.markDone(Self.name, ranges), at: .zero, time: .blank).refusal == nil)
   }
 
+  private var time: WallTime { WallTime(milliseconds: now.nanoseconds / 1_000_000) }
+
+  /// Returns how many retries were stored.
+  @discardableResult func writeRetries() -> Int {
+    var count = 0
+    while assignments.jobs.hasUnstored {
+      let (now, time) = (now, time)
+      let retries = assignments.removeUnstoredRetries(at: now, time: time)
+      #expect(table.apply(.storeRetries(Self.name, retries), at: .zero, time: .blank).refusal == nil)
+      count += retries.count
+    }
+    return count
+  }
+
+  /// Continues as a new leader, which knows only the table. Its shard's clock is `clockJump` ahead.
+  func failOver(clockJump: TimeSpan = .zero) {
+    let jumped = WallTime(milliseconds: time.milliseconds + Int64(clockJump.milliseconds))
+    scheduler = GroupScheduler(restoring: progress.retries.map { GroupJob(restoring: $0, at: now, time: jumped) })
+  }
+
   func reopen(_ offset: UInt64) {
     #expect(table.apply(.markUndone(Self.name, Offset(offset)), at: .zero, time: .blank).refusal == nil)
     assignments.reopen(Offset(offset))
@@ -98,12 +118,12 @@ final class GroupLeader {
   /// offsets by edge.
   @discardableResult func assign(upTo end: UInt64, rounds: Int = .max) -> [UInt64: [UInt64]] {
     let (progress, committed) = (progress, Offset(end))
-    scheduler.beginTurn(at: now, progress, committed: committed)
+    scheduler.beginTurn(at: now, progress, end: committed)
     delivered = []
-    guard scheduler.mayHaveWork(progress, committed: committed) else { return [:] }
+    guard scheduler.mayHaveWork(progress, end: committed) else { return [:] }
     var round = 0
     repeat {
-      for (_, deliveries) in scheduler.assign(progress, committed: committed, isDeleted: { _ in false }) {
+      for (_, deliveries) in scheduler.assign(progress, end: committed, isDeleted: { _ in false }) {
         delivered += deliveries.map(\.job)
       }
       round += 1
@@ -112,7 +132,7 @@ final class GroupLeader {
   }
 
   private func read(_ kind: GroupScan.Kind, _ progress: GroupProgress, _ committed: Offset) -> Bool {
-    guard let start = scheduler.nextRead(kind, progress, committed: committed) else { return false }
+    guard let start = scheduler.nextRead(kind, progress, end: committed) else { return false }
     var page = GroupScan.Page(messages: [], end: start)
     while page.end < committed, page.messages.count < Self.messagesPerPage {
       page.end = page.end.next

@@ -218,6 +218,34 @@ extension Harness {
     #expect(harness.replies.flatMap(\.repeats).map(\.job.attempt) == [2, 2])
   }
 
+  @Test(
+    "Retries whose messages have expired are forgotten before they are due, and a member is told of the gap",
+    arguments: [false, true])
+  func expiredRetries(hasMember: Bool) throws {
+    let harness = try Harness { $0.cluster.retention = .init(age: .seconds(60), bytes: 20 << 10) }
+    var retries: Int? { harness.replica.state.groups[Harness.group]?.retries.count }
+    _ = harness.join()
+    harness.share(.extendExpiry(seconds: 7200))
+    harness.settleTurns()
+    harness.publish((1...8).map { Draft("a/x", "\($0)") })
+    harness.settleTurns()
+    let failed = harness.removeAssigned().map { Offset($0.offset) }
+    harness.share(.changeLeases(failed.map { JobAttempt($0, 1) }, .retry(after: .seconds(3600), reason: "")))
+    harness.share(.release(failed))
+    if !hasMember { harness.share(.leave(isPermanent: false)) }
+    harness.tick()
+    harness.settleTurns()
+    #expect(retries == 8)
+    for _ in 0..<150 {
+      harness.tick(after: 1100)
+      harness.settleTurns()
+    }
+    #expect(retries == 0)
+    _ = harness.join()
+    harness.settleTurns()
+    #expect(harness.replies.compactMap(\.gap).map(\.reason) == [.expired] && harness.removeAssigned().isEmpty)
+  }
+
   @Test("The jobs that workers name at a new leader stay within their owner's quota, apart from 256 in each group")
   func quotaOfNamedJobs() throws {
     let harness = try Harness()

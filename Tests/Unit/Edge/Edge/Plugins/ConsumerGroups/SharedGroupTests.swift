@@ -129,7 +129,27 @@ extension SharedGroup {
       #expect("\(group.nextOperations(for: index, credit: 9))" == "\([.acknowledge([Offset(4)]), join])")
     }
     group.acknowledge(given[2])
-    #expect(group.memberships.map(\.acknowledged) == [[], [Offset(6)]])
+    #expect(group.memberships.map(\.outbox.acknowledged) == [[], [Offset(6)]])
+  }
+
+  @Test("A refused membership asks again only after maintenance, and a lost leader ends a confirmed one")
+  func states() {
+    var membership = ShardMembership(shard: ShardID(0))
+    let offer = ShardMembership.Offer(members: 1, credit: 9)
+    let join = GroupOperation.join(GroupMembership(members: 1, credit: 9))
+    membership.didSend(offer)
+    membership.handleReply(join, .overloaded)
+    #expect(membership.state == .refused(offer) && !membership.mustJoin(with: offer, hasWorkers: false))
+    membership.endRefusal()
+    #expect(membership.mustJoin(with: offer, hasWorkers: false))
+    membership.didSend(offer)
+    membership.handleReply(join, nil)
+    #expect(membership.state == .joined(offer))
+    membership.detach()
+    #expect(membership.state == .joining(offer))
+    _ = membership.leave(isPermanent: false)
+    membership.handleReply(join, nil)
+    #expect(membership.state == .outside)
   }
 
   @Test("The edge leaves a group that it may have joined without an answer")

@@ -332,6 +332,28 @@ private struct Device {
   }
 
   @Test(
+    "A resumed session is told if the quota refuses its shared subscription, and waits out an overload",
+    arguments: [true, false])
+  func refusedAtResume(isQuota: Bool) throws {
+    let harness = try harness()
+    let (one, shard) = try persistentMember(harness)
+    one.client.close()
+    harness.settle()
+    _ = shard.drainGroupRequests()
+    shard.repliesToGroups = false
+    let again = try Device(harness, "one", isKept: true, comesBack: true)
+    shard.repliesToGroups = true
+    for request in shard.drainGroupRequests() {
+      shard.answerGroup(request.ticket, isQuota ? .quotaExceeded : .overloaded)
+    }
+    harness.settle()
+    let text = String(decoding: again.client.takeBytes(), as: UTF8.self)
+    #expect((text.contains("$tidings/revoked") && text.contains(filter)) == isQuota)
+    harness.advance(by: .seconds(2))
+    #expect(harness.groups.all.map(\.isLive) == (isQuota ? [] : [true]))
+  }
+
+  @Test(
     "After a change of leader, the edge joins again, and reports the messages of its clients"
   )
   func newLeader() throws {

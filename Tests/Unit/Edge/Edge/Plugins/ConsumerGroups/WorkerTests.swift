@@ -2,9 +2,9 @@ import Core
 import EdgeKit
 import Reading
 import ShardAPI
-import ConsumerGroups
 import Testing
 
+@testable import ConsumerGroups
 @testable import Edge
 
 @Suite("Workers over HTTP and WebSocket") struct WorkerTests {
@@ -205,6 +205,28 @@ import Testing
     harness.settle()
     harness.advance(by: .seconds(5))
     #expect(reports() == ["finish [7]", "release [7, 8]"])
+  }
+
+  @Test("Claims count for their connection until the leader has answered, and end with the connection")
+  func memoryOfClaims() throws {
+    var counted: Int { harness.loop.clientCounts[.heldBytes] }
+    var leases: Int { harness.groups.all.reduce(0) { $0 + $1.leases.count } }
+    func claim(from first: UInt64) throws -> TestClient {
+      let client = try harness.connect(sending: String(TestClient.upgrade.dropLast()) + bearer + "\r\n\r\n")
+      let claims = (first..<first + 100).map { #""\#(Position(shard.id, Offset($0))):1:orders/1""# }
+      client.sendFrame(String(Self.subscribe.dropLast()) + #","holding":[\#(claims.joined(separator: ","))]}"#)
+      harness.settle()
+      return client
+    }
+    shard.repliesToGroups = false
+    let leaving = try claim(from: 1000)
+    #expect(leases == 100 && counted >= 25_600)
+    leaving.close()
+    harness.settle()
+    #expect(leases == 0 && counted == 0)
+    shard.repliesToGroups = true
+    _ = try claim(from: 2000)
+    #expect(leases == 100 && harness.groups.all[0].leases.values.allSatisfy { $0.claimMemory == nil })
   }
 
   @Test("A job for which all workers here are too busy goes back within half a second, and the shard sends no more")

@@ -6,12 +6,16 @@ import com.google.gson.Gson;
 public final class Job extends Message {
   private final int attempt;
 
+  /** How often workers have released this attempt. A release names that number, so that it is safe to repeat. */
+  final int releases;
+
   Job(Fields event, Gson gson) {
     super(event, null, gson);
     attempt = (int) event.number("attempt", 1);
+    releases = (int) event.number("releases", 0);
   }
 
-  /** Returns 1 for the first delivery, 2 for the second, and so on. A failover can reset the number. */
+  /** Returns 1 for the first delivery, 2 for the second, and so on. */
   public int getAttempt() {
     return attempt;
   }

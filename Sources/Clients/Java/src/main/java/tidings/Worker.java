@@ -335,7 +335,10 @@ public final class Worker implements AutoCloseable {
   /** Only after the stream has ended, or the node would send them here again. */
   private synchronized void releaseWaitingJobs() {
     for (Held entry : held.values()) {
-      if (!entry.isRunning) report("release", identify(entry.job));
+      if (entry.isRunning) continue;
+      JsonObject body = identify(entry.job);
+      body.addProperty("releases", entry.job.releases);
+      report("release", body);
     }
     held.values().removeIf(entry -> !entry.isRunning);
   }
