@@ -54,7 +54,7 @@ public struct LeaseRequest {
       String(decoding: $0, as: UTF8.self)
     }
     // A larger offset cannot be sent to a broker, and would fail the request that all workers of this edge share.
-    guard parts.count == 3, let position = Position(ofEvent: parts[0]), position.offset <= .largestAssigned,
+    guard parts.count == 3, let position = ClientPosition(parts[0]), position.offset <= .largestAssigned,
       let attempt = Int(parts[1]),
       (1...GroupLimits.attempts + 1).contains(attempt), let topic = try? Topic(parts[2])
     else {
@@ -76,7 +76,7 @@ public struct LeaseRequest {
   }
 
   private static func job(_ json: JSONValue) throws(Problem) -> JobName {
-    guard let position = json["position"]?.string.flatMap(Position.init(ofEvent:)) else {
+    guard let position = json["position"]?.string.flatMap({ ClientPosition($0) }) else {
       throw Problem(.badRequest, "Name the message with the 'position' of its event, such as \"3.17\".")
     }
     return JobName(position, attempt: try attempt(json["attempt"]))

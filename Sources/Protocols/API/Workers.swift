@@ -1,4 +1,4 @@
-public import Core
+internal import Core
 internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
@@ -45,7 +45,7 @@ final class Workers {
     if let error = JSONValidator.validate(body.bytes) {
       throw Problem(.badRequest, "The body is not JSON: \(error.description).")
     }
-    var positions: [Position] = []
+    var positions: [ClientPosition] = []
     do throws(JSONError) {
       var members = JSONObjectReader(body.bytes)
       while let member = try members.next() {
@@ -53,7 +53,7 @@ final class Workers {
         var elements = JSONArrayReader(body.bytes, in: member.value)
         while positions.count <= GroupLimits.offsets, let element = try elements.next() {
           guard element.kind == .string,
-            let position = Position(ofEvent: try JSONText.string(body.bytes, element.range))
+            let position = ClientPosition(try JSONText.string(body.bytes, element.range))
           else {
             return request.respond(
               Problem(.badRequest, "Each of 'positions' must be the 'position' of an event, such as \"3.17\"."))
@@ -149,14 +149,6 @@ final class Workers {
       throw Problem(.badRequest, "Add topic=FILTER once. The same name with another filter is another group.")
     }
     return (try groups.name(request.nameAsText(), parameters.filters[0], of: owner, request.client), parameters)
-  }
-}
-
-extension Position {
-  /// Reads the `position` of an event.
-  public init?(ofEvent text: String) {
-    guard let position = try? Position(parsing: text[...]) else { return nil }
-    self = position
   }
 }
 

@@ -62,7 +62,7 @@ extension WebSocketSession {
   /// Acknowledges one message. The server responds only if there is an error.
   func acknowledge(_ text: String?, of worker: GroupWorker, _ id: Bytes?, _ reference: Bytes?, _ client: Client) {
     func refuse(_ error: OperationError) { sendError(client, error, id: id, reference: reference) }
-    guard let position = text.flatMap(Position.init(ofEvent:)) else {
+    guard let position = text.flatMap({ ClientPosition($0) }) else {
       return refuse(
         OperationError(code: "bad-request", detail: "A worker acknowledges each event with its 'position'."))
     }

@@ -136,7 +136,7 @@ public struct CursorError: Error, Equatable, Sendable, CustomStringConvertible {
 private let hint = "a cursor looks like v1~0123456789ab~3.1042; send it back exactly as you received it"
 
 extension Position {
-  public init(parsing text: Substring) throws(CursorError) {
+  package init(parsing text: Substring) throws(CursorError) {
     let numbers = text.split(separator: ".", omittingEmptySubsequences: false)
     guard numbers.count == 2, let shard: UInt16 = Cursor.decimal(numbers[0]),
       let offset: UInt64 = Cursor.decimal(numbers[1])

@@ -67,7 +67,7 @@ extension GroupService {
     }
     let found = next { [self] (record: Bytes, _) in
       let checked = edge.shardMap.position(edge.shard(of: topic.bytes), position.offset)
-      let stored = next { [self] (_: Void, client) in acknowledge([checked], of: name, client, then: then) }
+      let stored = next { [self] (_: Void, client) in acknowledge([position], of: name, client, then: then) }
       record.withRecord {
         let failure = Failure(of: $0, at: checked, name.asReceiver, attempts: attempt, reason: reason)
         failures.store($0, failure, paidBy: account, then: stored)

@@ -19,8 +19,7 @@ extension GroupService {
   ) {
     // A position from before a split does not say which half has its topic, so both are asked.
     func part(of shard: ShardID, in map: ShardMap) -> [JobName] {
-      let ancestry = map.ancestry(of: shard)
-      return jobs.filter { ancestry.contains($0.position.shard) && map.holds($0.position, in: shard) }
+      jobs.filter { $0.position.checked(in: shard, of: map) != nil }
     }
     awaitShards(of: jobs.map(\.position), in: name, client) { [self] result in
       if case .failure(let problem) = result { return then(.failure(problem)) }

@@ -324,7 +324,7 @@ public final class GroupService: AttachedService {
     case .leasesChanged(let name, let jobs, let change):
       guard let group = byName[name] else { break }
       for job in jobs {
-        apply(change, to: JobName(edge.shardMap.position(shard, job.offset), attempt: job.attempt), in: group)
+        apply(change, at: edge.shardMap.position(shard, job.offset), attempt: job.attempt, in: group)
       }
     case .dismissed(let name, let id):
       for worker in byName[name]?.workers ?? [] where worker.options.id == id { worker.dismiss() }

@@ -119,7 +119,7 @@ public final class GroupWorker: GroupMember {
 
   private func joinWhenShardsAreKnown(_ client: Client) throws(Problem) {
     let positions = options.holding.map(\.name.position)
-    guard positions.contains(where: { service.edge.isAwaited(ClientPosition($0).shard) }) else {
+    guard positions.contains(where: { service.edge.isAwaited($0.shard) }) else {
       return try join(client)
     }
     service.awaitShards(of: positions, in: name, client, then: resuming(join))
@@ -196,7 +196,8 @@ public final class GroupWorker: GroupMember {
 
   /// Acknowledges a message. Returns false if this worker does not hold it; `GroupService.acknowledge` accepts it
   /// anyway.
-  public func acknowledge(_ position: Position) -> Bool {
+  public func acknowledge(_ named: ClientPosition) -> Bool {
+    guard let position = named.checked(against: service.edge.shardMap) else { return false }
     // The leader does not check what an edge acknowledges, and a claim can name any position.
     guard let group, positions.contains(position), group.leases[position]?.isClaim == false else { return false }
     service.endLease(of: position, in: group, .acknowledged)
@@ -273,20 +274,22 @@ extension GroupService {
   /// Acknowledges messages, whichever member has them. `then` is called when that is stored, unless the client has
   /// gone.
   public func acknowledge(
-    _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
+    _ positions: [ClientPosition], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
     guard (1...GroupLimits.offsets).contains(positions.count) else { return then(.failure(invalidPositions)) }
     awaitShards(of: positions, in: name, client) { [self] result in
       if case .failure = result { return then(result) }
-      finish(positions, of: name, client, then: then)
+      let checked = positions.compactMap { $0.checked(against: edge.shardMap) }
+      guard checked.count == positions.count else { return then(.failure(invalidPositions)) }
+      finish(checked, of: name, client, then: then)
     }
   }
 
   func awaitShards(
-    of positions: [Position], in name: GroupName, _ client: Client,
+    of positions: [ClientPosition], in name: GroupName, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    guard positions.contains(where: { edge.isAwaited(ClientPosition($0).shard) }) else { return then(.success(())) }
+    guard positions.contains(where: { edge.isAwaited($0.shard) }) else { return then(.success(())) }
     // The worker's edge learned of a split before this one. Send an empty request to learn of it too: a shard that has
     // split answers only edges that know about the split.
     ask(about: name, client, then: then) { _, _ in .finish([]) }

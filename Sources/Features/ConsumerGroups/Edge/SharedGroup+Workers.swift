@@ -13,8 +13,8 @@ extension SharedGroup {
   // MARK: Leases
 
   /// The lease of this attempt, if the attempt is not over.
-  func lease(of name: JobName) -> WorkerLease? {
-    leases[name.position].flatMap { $0.attempt == name.attempt && !$0.hasFailed ? $0 : nil }
+  func lease(at position: Position, attempt: Int) -> WorkerLease? {
+    leases[position].flatMap { $0.attempt == attempt && !$0.hasFailed ? $0 : nil }
   }
 
   /// Whether an MQTT client has the message. The message returns to the queue when that client disconnects, so it must

@@ -4,10 +4,10 @@ internal import ShardAPI
 
 /// How a worker names one delivery of a job.
 public struct JobName: Sendable, Hashable {
-  public let position: Position
+  public let position: ClientPosition
   public let attempt: Int
 
-  public init(_ position: Position, attempt: Int) {
+  public init(_ position: ClientPosition, attempt: Int) {
     self.position = position
     self.attempt = attempt
   }
@@ -89,11 +89,12 @@ extension GroupService {
   func takeOver(_ held: [GroupWorker.HeldJob], _ memory: Reservation?, for worker: GroupWorker, in group: SharedGroup) {
     for job in held {
       let shard = edge.shard(of: job.topic.bytes)
-      guard edge.shardMap.holds(job.name.position, in: shard), let index = group.shardIndex(of: shard) else {
+      guard let named = job.name.position.checked(in: shard, of: edge.shardMap), let index = group.shardIndex(of: shard)
+      else {
         worker.lose(job.name, .notInProgress)
         continue
       }
-      let position = edge.shardMap.position(shard, job.name.position.offset)
+      let position = edge.shardMap.position(shard, named.offset)
       let earlier = group.leases[position]
       guard earlier?.hasFailed != true, !group.isHeld(position),
         (earlier?.attempt ?? group.queuedAttempt(at: position) ?? job.name.attempt) == job.name.attempt
@@ -118,14 +119,14 @@ extension GroupService {
   /// Follows the leader's answer to the leases that a request to join has listed.
   func settle(_ reported: [LeaseReport], lost: [LostJob], at shard: ShardID, in group: SharedGroup) {
     for loss in lost {
-      let name = JobName(edge.shardMap.position(shard, loss.job.offset), attempt: loss.job.attempt)
-      guard let lease = group.lease(of: name) else { continue }
-      endLease(of: name.position, in: group, .released)
-      lease.worker.lose(name, loss.reason)
+      let position = edge.shardMap.position(shard, loss.job.offset)
+      guard let lease = group.lease(at: position, attempt: loss.job.attempt) else { continue }
+      endLease(of: position, in: group, .released)
+      lease.worker.lose(JobName(ClientPosition(position), attempt: loss.job.attempt), loss.reason)
     }
     for report in reported where report.isClaim {
-      let name = JobName(edge.shardMap.position(shard, report.job.offset), attempt: report.job.attempt)
-      if group.lease(of: name) != nil { group.leases[name.position]?.confirm() }
+      let position = edge.shardMap.position(shard, report.job.offset)
+      if group.lease(at: position, attempt: report.job.attempt) != nil { group.leases[position]?.confirm() }
     }
     // The request had no room for all claims.
     if reported.count(where: \.isClaim) == GroupLimits.credit, let index = group.shardIndex(of: shard) {
@@ -134,18 +135,18 @@ extension GroupService {
   }
 
   /// Follows a change that the leader has accepted.
-  func apply(_ change: LeaseChange, to name: JobName, in group: SharedGroup) {
-    guard group.lease(of: name) != nil else {
+  func apply(_ change: LeaseChange, at position: Position, attempt: Int, in group: SharedGroup) {
+    guard group.lease(at: position, attempt: attempt) != nil else {
       // The leader has assigned the job again before it heard of the worker that still had it.
       if case .extend = change { return }
-      guard group.queuedAttempt(at: name.position) == name.attempt else { return }
-      group.removeQueued(at: [name.position]).forEach(group.release)
+      guard group.queuedAttempt(at: position) == attempt else { return }
+      group.removeQueued(at: [position]).forEach(group.release)
       return schedule(group)
     }
     switch change {
-    case .extend(let time): group.leases[name.position]?.extend(until: edge.now + time)
-    case .retry(_, let reason): endLease(of: name.position, in: group, .retried(reason: reason))
-    case .release: endLease(of: name.position, in: group, .released)
+    case .extend(let time): group.leases[position]?.extend(until: edge.now + time)
+    case .retry(_, let reason): endLease(of: position, in: group, .retried(reason: reason))
+    case .release: endLease(of: position, in: group, .released)
     }
   }
 
