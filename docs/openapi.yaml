@@ -119,7 +119,7 @@ paths:
             Tidings-Properties: {description: "The properties, encoded like a query.", schema: {type: string}}
             Tidings-Response-Topic: {description: Percent-encoded., schema: {type: string}}
             Tidings-Correlation-Data: {description: Percent-encoded., schema: {type: string}}
-            Tidings-Head: &head {description: "The offset of the topic's newest message, or 0 if it has none. Send it as `If-Match` to write only if nothing has changed.", schema: {type: integer, minimum: 0}}
+            Tidings-Head: &head {description: "The offset of the topic's newest message, or 0 if it has none. `-ttl` follows if the value has a time to live. Send it as `If-Match` to write only if nothing has changed or expired.", schema: {type: string, pattern: '^[0-9]+(-ttl)?$'}}
             Tidings-TTL: {description: "The remaining time to live, if the value has one.", schema: {type: string, pattern: '^[0-9]+ms$'}}
             Tidings-Properties-Omitted: {description: "Instead of those three, if they exceed 3 KiB.", schema: {const: "true"}}
             Tidings-Cursor: {$ref: "#/components/headers/Tidings-Cursor"}
@@ -2803,7 +2803,7 @@ components:
     Tidings-Event: {name: Tidings-Event, in: header, description: The event type., schema: {type: string, maxLength: 256}, example: created}
     Idempotency-Key: {name: Idempotency-Key, in: header, description: A publish with a key that was already used gets the answer of the first publish. Nothing is published again., schema: {type: string, minLength: 1, maxLength: 256}, example: order-42}
     Tidings-TTL: {name: Tidings-TTL, in: header, description: "Time to live: `250ms`, `30s`, `1h30m`, up to 49 days.", schema: {$ref: "#/components/schemas/Span"}, example: 30s}
-    If-Match: {name: If-Match, in: header, description: "Publish only if this is the topic's newest message: its offset, position or cursor, with or without quotes. 0: the topic has no message, or all have expired.", schema: {type: string, pattern: '^("?)([0-9]{1,19}|[0-9]{1,4}\.[0-9]{1,19}|v1~[0-9a-f]{12}~[0-9]{1,4}\.[0-9]{1,19})\1$'}}
+    If-Match: {name: If-Match, in: header, description: "Publish only if this is the topic's newest message: its offset, position or cursor, with or without quotes. With `-ttl`, as in `Tidings-Head`, the current value must also not have expired. 0: the topic has no message, or all have expired.", schema: {type: string, pattern: '^("?)([0-9]{1,19}(?:-ttl)?|[0-9]{1,4}\.[0-9]{1,19}|v1~[0-9a-f]{12}~[0-9]{1,4}\.[0-9]{1,19})\1$'}}
     Tidings-Lease: {name: Tidings-Lease, in: header, description: "1s to 1h. If the topic gets neither a message nor a renewal for this time, it is closed with a message of the type `failed`. Without a body, the request only renews the lease.", schema: {$ref: "#/components/schemas/Span"}}
     Tidings-Close: {name: Tidings-Close, in: header, description: "`true`: this is the last message of the topic, which is closed.", schema: {enum: ["true", "false"], default: "false"}}
     Tidings-Ack: {name: Tidings-Ack, in: header, description: "`committed`: answer when the message is on disk. `none`: answer immediately.", schema: {enum: [committed, none], default: committed}}
@@ -2908,7 +2908,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
-          example: {type: about:blank, title: Precondition Failed, status: 412, detail: "If-Match does not match the topic's newest offset, which is 7. Read the topic again before you retry.", head: 7}
+          example: {type: about:blank, title: Precondition Failed, status: 412, detail: "If-Match does not match the topic's newest offset, which is 7, or the value that you read has expired. Read the topic again before you retry.", head: 7}
     TooLarge:
       description: "The body is larger than `--max-message`, or the batch has too many messages."
       content:
@@ -3330,7 +3330,7 @@ components:
         data: {description: "JSON if the content type is JSON and the payload is valid; otherwise a string."}
         data_base64: {type: string, description: "Instead of `data`, if the payload is not UTF-8."}
       not: {required: [data, data_base64]}
-    OptionalNotice: {enum: [live, stale, ping], description: "`live`: the subscription has caught up. `stale`: a current value may have changed without a message. `ping`: a presence member should call `/v1/alive`."}
+    OptionalNotice: {enum: [live, stale, ping], description: "`live`: the subscription has caught up. `stale`: deletions come as events of the type `tidings.deleted`, or `tidings.removed` with the property `cleared`, and this notice says that a current value may have changed without an event. `ping`: a presence member should call `/v1/alive`."}
     Stale:
       type: object
       required: [type, topics]
@@ -3362,6 +3362,7 @@ components:
         to: {$ref: "#/components/schemas/Cursor"}
         skipped: {type: integer, minimum: 0}
         topics: {type: array, items: {$ref: "#/components/schemas/Filter"}, description: "The subscriber's filters that may have lost messages."}
+        explained: {const: true, description: "Only with `notify=stale`. The messages went with their topics, and an event follows for each of those deletions."}
     Events:
       type: object
       required: [events]

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -55,7 +56,8 @@ func (m *Message) cost() int { return len(m.Data) + len(m.Topic) + messageOverhe
 //
 // A gap is an error, so that no program overlooks it. The same gap can be reported more than once.
 type GapError struct {
-	// Reason is "expired", "deleted", "restored", "foreign", "future" or "truncated". A later release may add more.
+	// Reason is "expired", "deleted", "restored", "foreign", "future", "truncated" or, with
+	// [SubscribeOptions.Deletions], "stale". A later release may add more.
 	Reason string
 	// Topics are the filters that may have lost messages.
 	Topics []string
@@ -85,6 +87,12 @@ type envelope struct {
 	Properties       map[string]oneOrMany
 	CorrelationData  *string
 	CorrelationBytes []byte `json:"correlationData_base64"`
+}
+
+// endsValue reports whether the topic has no current value after this event.
+func (e *envelope) endsValue() bool {
+	return e.Type == clearedType || e.Type == "tidings.deleted" ||
+		e.Type == "tidings.removed" && slices.Contains(e.Properties["cleared"], "true")
 }
 
 func (e *envelope) message() (*Message, error) {

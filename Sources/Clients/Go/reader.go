@@ -122,6 +122,9 @@ func (s *Subscription) makePlan() *plan {
 	}
 
 	q := query{Topics: namesOf(slices.Concat(p.kept, p.added)), Added: namesOf(p.added), Newest: s.options.Newest}
+	if s.options.Deletions {
+		q.Notify = []string{"stale"}
+	}
 	if len(p.kept) > 0 {
 		q.Cursor = s.cursor
 	}
@@ -321,7 +324,7 @@ func (s *Subscription) handle(p *plan, e event) error {
 	case !p.isAlone:
 		s.deliver(p, it, e.id)
 	}
-	if e.name == "tidings.closed" && !slices.ContainsFunc(p.query.Topics, hasWildcard) {
+	if e.name == "tidings.closed" && !s.options.Deletions && !slices.ContainsFunc(p.query.Topics, hasWildcard) {
 		s.connection.expectsEnd = true
 	}
 	return nil
@@ -434,8 +437,18 @@ func interpret(e event) (*item, error) {
 	it := &item{size: len(e.data)}
 	switch e.name {
 	case "tidings.gap":
+		if e.isExplained() {
+			return nil, nil
+		}
 		it.gap = &GapError{}
 		return it, malformed(e, json.Unmarshal(e.data, it.gap))
+	case "tidings.stale":
+		// The deletion of a filter without wildcards always comes as an event.
+		it.gap = &GapError{Reason: "stale"}
+		if err := json.Unmarshal(e.data, it.gap); err != nil || !slices.ContainsFunc(it.gap.Topics, hasWildcard) {
+			return nil, malformed(e, err)
+		}
+		return it, nil
 	case "tidings.closed":
 		return nil, nil
 	}

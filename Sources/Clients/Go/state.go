@@ -16,7 +16,7 @@ import (
 
 const (
 	maxStateBytes = 64 << 20
-	reloadPause   = 250 * time.Millisecond // between the beginnings of two loads; deleting 1,000 topics causes many
+	reloadPause   = 250 * time.Millisecond // between the beginnings of two loads
 	clearedType   = "tidings.cleared"
 )
 
@@ -50,13 +50,14 @@ type State struct {
 	connection *connection
 	life       context.Context
 	end        context.CancelCauseFunc
-	loaded     chan struct{} // closed when the state is first complete
+	loaded     chan struct{} // closed when the first load has finished
 	stopped    chan struct{}
 	changed    signal
 
 	// Only the goroutine that reads the streams uses these.
-	loading *valueMap // replaces the values when it is complete
-	cursor  string
+	loading    *valueMap // replaces the values when it is complete
+	cursor     string
+	isOutdated bool // A gap has come during the load, so another load follows.
 
 	mu         sync.Mutex
 	values     *valueMap
@@ -64,8 +65,8 @@ type State struct {
 	changes    changeQueue
 }
 
-// State loads the current values of all topics that match a filter, and returns when it has them all. During an outage,
-// it waits until ctx ends, and logs each retry. The options may be nil.
+// State loads the current values of all topics that match a filter, and returns when that load has finished. During an
+// outage, it waits until ctx ends, and logs each retry. The options may be nil.
 //
 // The context limits only this call. The state stays current until you close it or its client.
 func (c *Client) State(ctx context.Context, filter string, options *StateOptions) (*State, error) {
@@ -188,7 +189,7 @@ func (s *State) run() {
 		q := query{Topics: []string{s.filter}, Cursor: s.cursor, Notify: []string{"stale"}}
 		if s.cursor == "" {
 			sleep(s.life, reloadPause+rand.N(reloadPause)-time.Since(loadBegan))
-			q.Retained, s.loading, loadBegan = true, newValueMap(), time.Now()
+			q.Retained, s.loading, s.isOutdated, loadBegan = true, newValueMap(), false, time.Now()
 		}
 		stream, err := s.connection.open(s.life, q, request{forever: s.isPatient})
 		if stream == nil {
@@ -221,18 +222,22 @@ func (s *State) handle(e event) error {
 	defer s.mu.Unlock()
 	defer s.changed.send()
 	switch {
-	case e.name == "tidings.gap", e.name == "tidings.stale":
-		s.cursor, s.isComplete = "", false
-		return errReconnect
+	case e.name == "tidings.gap" && !e.isExplained(), e.name == "tidings.stale":
+		s.isOutdated, s.isComplete = true, false
 	case e.name == "tidings.live" && s.loading != nil:
 		s.swap()
-	case fields != nil && (fields.Retain || fields.Type == clearedType):
+	case fields != nil && (fields.Retain || fields.endsValue()):
 		if err := s.apply(fields); err != nil {
 			return malformed(e, err)
 		}
 		if cmp.Or(s.loading, s.values).bytes > s.maxBytes {
 			return tooLarge(s.filter, s.maxBytes)
 		}
+	}
+	// A load is finished first. Otherwise a row of notices would keep all changes from the application.
+	if s.isOutdated && s.loading == nil {
+		s.cursor = ""
+		return errReconnect
 	}
 	s.cursor = cmp.Or(e.id, s.cursor)
 	return nil
@@ -241,7 +246,7 @@ func (s *State) handle(e event) error {
 // apply expects the lock, as do the functions below.
 func (s *State) apply(fields *envelope) (err error) {
 	var e *entry
-	if fields.Type != clearedType {
+	if !fields.endsValue() {
 		e = &entry{}
 		if e.message, err = fields.message(); err != nil {
 			return err
@@ -287,7 +292,7 @@ func (s *State) swap() {
 	for _, topic := range slices.Sorted(maps.Keys(s.loading.entries)) {
 		s.show(topic, s.loading.entries[topic])
 	}
-	if s.loading, s.isComplete = nil, true; !isClosed(s.loaded) {
+	if s.loading, s.isComplete = nil, !s.isOutdated; !isClosed(s.loaded) {
 		s.connection.enter(Live) // before State returns
 		close(s.loaded)
 	}

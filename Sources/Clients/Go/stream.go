@@ -75,6 +75,12 @@ type event struct {
 	data     []byte
 }
 
+// isExplained reports whether the messages of a gap went with their topics, and the events of those deletions follow.
+func (e event) isExplained() bool {
+	var gap struct{ Explained bool }
+	return json.Unmarshal(e.data, &gap) == nil && gap.Explained
+}
+
 // envelope returns nil for a notice of the node, and for an event without data.
 func (e event) envelope() (*envelope, error) {
 	if len(e.data) == 0 {

@@ -54,6 +54,10 @@ type SubscribeOptions struct {
 	Consumer string
 	// Newest lets a subscription that is behind skip to the newest message of each topic.
 	Newest bool
+	// Deletions adds a message of the type "tidings.deleted" when a topic is deleted: drop that topic's earlier messages.
+	// The subscription then stays open when its topics are closed. With a wildcard, an absence of more than a minute can
+	// cause a [*GapError] with the reason "stale" instead.
+	Deletions bool
 	// OnRefused lets the subscription continue without filters that the user may not read, or no longer. The refusal of
 	// the last filter still ends it. [Subscription.Next] calls the function, in order with the messages.
 	OnRefused func(filter string, err error)

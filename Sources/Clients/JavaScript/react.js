@@ -138,6 +138,7 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
     update({ loadOlder: () => history.loadOlder() });
     client.subscribe(topic, (event) => history.add(event), {
       last: pageSize,
+      deletions: true,
       signal,
       onGap: () => history.reload(),
       onError: ifRefused((error) => update({ error })),
@@ -167,11 +168,21 @@ class History {
 
   add(event) {
     if (this.#wasReloaded(event)) return;
+    if (event.type === "tidings.deleted") return this.#empty();
+    // This notice is for copies of current values, and no part of the history.
+    if (event.type === "tidings.removed" && event.properties?.cleared) return;
     this.#arrivals?.push(event);
     this.#show([...this.#events, event]);
     if (this.#oldest || !event.position) return;
     this.#oldest = event;
     this.loadOlder(0);
+  }
+
+  #empty() {
+    this.#oldest = null;
+    this.#show([], { hasOlder: false });
+    // A page that is on its way can still have the deleted messages.
+    if (this.#arrivals) this.reload();
   }
 
   /** Each page ends exactly before the oldest event, so it fits whatever arrives meanwhile. */

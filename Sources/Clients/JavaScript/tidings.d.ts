@@ -145,6 +145,11 @@ export interface LoadContext {
 }
 
 export interface SubscribeOptions extends Start, Abortable {
+  /**
+   * The handler also gets an event of the type `tidings.deleted` when a topic is deleted: drop that topic's earlier messages. The
+   * subscription then stays open when its topics are closed.
+   */
+  deletions?: boolean;
   /** A key of `localStorage` under which the cursor is kept between visits. */
   storage?: string;
   /**
@@ -189,7 +194,7 @@ export interface State<Data = unknown> {
   readonly filter: string;
   /** The message that is the current value, by topic. It is empty until the first load is complete. */
   readonly values: ReadonlyMap<string, TidingsEvent<Data>>;
-  /** It is false while the values are loaded, at first and after a gap or a deletion. An outage shows in `client.status`. */
+  /** It is false while the values are loaded, at first and after a gap. An outage shows in `client.status`. */
   readonly isComplete: boolean;
   /** Why the state has ended: a `RefusedError` or a `TooLargeError`. */
   readonly error?: TidingsError;
@@ -276,7 +281,8 @@ export interface RemovedEvent extends TidingsEvent {
 
 /** Some messages after the cursor may be gone. The same gap can be reported again. */
 export interface Gap {
-  reason: "expired" | "deleted" | "restored" | "foreign" | "future" | "truncated";
+  /** `stale` needs `deletions` and a wildcard: a topic may have been deleted during a long absence. It does not call `load`. */
+  reason: "expired" | "deleted" | "restored" | "foreign" | "future" | "truncated" | "stale";
   from: string;
   to: string;
   skipped?: number;

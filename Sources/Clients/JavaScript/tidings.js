@@ -957,6 +957,12 @@ function jsonOrNull(text) {
 
 const closedType = "tidings.closed";
 
+const deletedType = "tidings.deleted";
+
+function isDeletion({ type, properties }) {
+  return type === deletedType || (type === "tidings.removed" && properties?.cleared === "true");
+}
+
 const maximumWaitingEvents = 1_000;
 
 const noNotes = { text: "", filters: [] };
@@ -1033,7 +1039,7 @@ class Reader {
       this.#lastPosition = event.type === closedType ? null : event.position;
       this.#output.onMove();
     }
-    if (this.wants(event.topic)) this.#output.onEvent(event);
+    if (this.wants(event.topic) && (this.keepsState || !isDeletion(event))) this.#output.onEvent(event);
   }
 
   advance(places, notes) {
@@ -1052,14 +1058,14 @@ class Reader {
     }
   }
 
-  reportGap(gap) {
-    if (!this.isStopped) this.#output.onGap(gap);
+  reportGap({ explained, ...gap }) {
+    if (!this.isStopped && !(explained && this.keepsState)) this.#output.onGap(gap);
   }
 
   reportStale(filters) {
-    if (this.keepsState && !this.isStopped && this.filters.some((each) => filters.includes(each))) {
-      this.#output.onStale();
-    }
+    if (!this.keepsState || this.isStopped || filters.length === 0) return;
+    const own = this.filters.filter((each) => filters.includes(each));
+    if (own.length > 0) this.#output.onStale(own);
   }
 
   reportLive() {
@@ -1189,7 +1195,7 @@ class Branch {
         onStart: () => this.#finishStart(),
         onEvent: (event) => this.#receive(event),
         onGap: (gap) => this.#whenStarted(() => subscription.receiveGap(gap, this)),
-        onStale: () => subscription.options.onStale(),
+        onStale: (topics) => this.#whenStarted(() => subscription.receiveStale(topics, this)),
         onLive: () => subscription.noteLive(this),
         onEnd: () => subscription.closeTopics(this),
         onMove: () => subscription.planSave(),
@@ -4092,7 +4098,7 @@ function isTextPiece({ type, data }) {
 
 // src/state.js
 
-const shortestReloadPause = 250; // Deleting 1,000 topics sends many notices.
+const shortestReloadPause = 250; // Notices of stale values can come in rows.
 const reportInterval = 16; // one frame of a screen
 const sleepCheckInterval = 5_000;
 const shortestNoticedSleep = 2_000;
@@ -4164,6 +4170,7 @@ class State {
     this.#isOutdated = false;
     const subscription = this.#client.subscribe(this.filter, (event) => this.#apply(event), {
       retained: true,
+      deletions: true,
       onLive: () => this.#catchUp(),
       onGap: () => this.#outdate(),
       onStale: () => this.#outdate(),
@@ -4219,7 +4226,7 @@ class State {
 
   #apply(event) {
     const table = this.#loading ?? this.#shown;
-    if (event.type === clearedType) this.#replace(table, event.topic, null);
+    if (event.type === clearedType || isDeletion(event)) this.#replace(table, event.topic, null);
     else if (event.retain) this.#replace(table, event.topic, this.#entryFor(event, table));
     const { maxBytes = defaultMaxBytes } = this.#options;
     if (table.bytes > maxBytes) this.#fail(tooLargeError([this.filter], maxBytes));
@@ -4429,7 +4436,7 @@ class Subscription {
   }
 
   get keepsState() {
-    return Boolean(this.options.onStale);
+    return Boolean(this.options.deletions);
   }
 
   staysFor(topic) {
@@ -4509,6 +4516,7 @@ class Subscription {
     if (event.type === closedType) {
       this.closing = event;
       if (!this.keepsState) this.#close(event.topic, branch, { isRepeat });
+      else if (!isRepeat) callHandler(this.options.onClose, event.topic, this);
     } else if (event.type === revertedType && this.options.load) {
       this.#registry.reload(this);
     } else if (!isRepeat) {
@@ -4524,6 +4532,12 @@ class Subscription {
       return this.#registry.restart(branch);
     callHandler(this.options.onGap, { ...gap, topics: stays.map(({ filter }) => filter) }, this);
     if (this.options.load) this.#registry.reload(this);
+  }
+
+  receiveStale(topics, { cursor }) {
+    if (this.options.onStale) return this.options.onStale();
+    if (topics.some(hasWildcard))
+      callHandler(this.options.onGap, { reason: "stale", from: cursor, to: cursor, topics }, this);
   }
 
   closeTopics(branch) {

@@ -248,6 +248,8 @@ client = Client(); client.force_login(ann); print(client.session.session_key)'""
         guide.port = usual_port
         start_node(guide, restart)
         shows("Live", "Online: ann", "Tasks: Test", "a new start")
+        as_backend("""await tidings.deleteTopic("team/activity");""")
+        shows("Live", "Online: ann", "Tasks: Test")
         self.assertEqual(page.console, [])
 
     def test_cursors(self):

@@ -92,6 +92,22 @@ def replace_briefly(node, topic, _):
     until(lambda: node.get(f"/v1/topics/{topic}")[0] == 404)
 
 
+TYPES = {delete: "tidings.deleted", remove: "tidings.removed"}
+
+
+def summary(notice):
+    name, event = notice
+    return (event["topic"], event.get("type") or event["data"]) if name == "event" else name
+
+
+def forget_names(node):
+    """A shard keeps 256 KiB of deletions. The node must have one shard."""
+    for number in range(300):
+        topic = f"filler/{number}/{'x' * 900}"
+        node.publish(topic, "")
+        delete(node, topic, None)
+
+
 def end_of(node, topic):
     return node.json(f"/v1/events?topic={topic}")["cursor"]
 
@@ -119,8 +135,7 @@ def test_a_live_subscriber_hears_when_the_value_of_a_closed_topic_goes(node, tra
     with follow(node, transport, topic) as notices:
         assert until_live(notices)[0][1]["data"] == "final"
         change(node, topic, position)
-        name, notice = next(notices)
-        assert (name, notice["topics"]) == ("stale", [topic])
+        assert summary(next(notices)) == (topic, TYPES[change])
 
 
 @pytest.mark.parametrize("transport", TRANSPORTS)
@@ -131,10 +146,61 @@ def test_a_subscriber_that_was_offline_hears_of_it_too(node, transport, change):
     cursor = end_of(node, "%23")
     change(node, f"{group}/1", position)
     with follow(node, transport, f"{group}/+", cursor=cursor) as notices:
-        assert [notice["topics"] for name, notice in until_live(notices) if name == "stale"][:1] == [[f"{group}/+"]]
+        received = until_live(notices)
+    if change is replace_briefly:
+        assert [notice["topics"] for name, notice in received if name == "stale"][:1] == [[f"{group}/+"]]
+    else:
+        assert {summary(notice) for notice in received} == {(f"{group}/1", TYPES[change])}
     for topic, start in ((f"other-{group}/+", cursor), (f"{group}/+", end_of(node, "%23"))):
         with follow(node, transport, topic, cursor=start) as notices:
             assert until_live(notices) == []
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_a_deletion_has_its_place_among_the_messages_and_explains_the_gap(node, transport):
+    group = f"order-{transport}"
+    cursor = end_of(node, "%23")
+    put(node, f"{group}/1", "never read")
+    delete(node, f"{group}/1", None)
+    put(node, f"{group}/1", "again")
+    with follow(node, transport, f"{group}/+", cursor=cursor) as notices:
+        (name, gap), *rest = until_live(notices)
+    assert (name, gap["reason"], gap["explained"]) == ("gap", "deleted", True)
+    assert list(map(summary, rest)) == [(f"{group}/1", "tidings.deleted"), (f"{group}/1", "again")]
+    plain = node.json(f"/v1/events?topic={group}/%2B&cursor={cursor}")
+    assert ("explained" in plain["gap"], [event["data"] for event in plain["events"]]) == (False, ["again"])
+
+
+def test_only_a_removal_that_ends_the_value_says_so(node):
+    def removals_after(cursor):
+        with follow(node, "poll", "removals/1", cursor=cursor) as notices:
+            received = until_live(notices)
+        assert {summary(notice) for notice in received} == {("removals/1", "tidings.removed")}
+        return [event["properties"] for _, event in received]
+
+    older, value = (put(node, "removals/1", text) for text in ("older", "value"))
+    remove(node, "removals/1", older["position"])
+    assert removals_after(value["cursor"]) == [{"removed": older["position"]}]
+    # A reader that has the value misses the message that clears it.
+    cursor = end_of(node, "removals/1")
+    clearing = json.loads(node.request("DELETE", "/v1/topics/removals/1")[2])["position"]
+    remove(node, "removals/1", clearing)
+    assert removals_after(cursor) == [{"removed": clearing, "cleared": "true"}, {"removed": clearing}]
+
+
+def test_a_forgotten_name_makes_values_stale_and_only_its_own_filter_gets_it_back():
+    with Node() as node:
+        put(node, "lots/1/bids", "kept")
+        cursor = put(node, "lots/1", "seen")["cursor"]
+        delete(node, "lots/1", None)
+        forget_names(node)
+        for topic, expected in (
+            ("lots/+", ["stale"]),
+            ("lots/1", ["stale", ("lots/1", "tidings.deleted")]),
+            ("lots/1/bids", []),
+        ):
+            with follow(node, "poll", topic, cursor=cursor) as notices:
+                assert list(map(summary, until_live(notices))) == expected
 
 
 def test_other_subscribers_get_no_notice(node):
@@ -144,7 +210,7 @@ def test_other_subscribers_get_no_notice(node):
         until_live(notices)
         delete(node, "plain/1", None)
         node.publish("plain/1", "next")
-        assert (next(notices)[0], stream.kind_and_data()) == ("stale", ("message", "next"))
+        assert (summary(next(notices)), stream.kind_and_data()) == (("plain/1", "tidings.deleted"), ("message", "next"))
 
 
 def test_a_value_that_is_renewed_before_it_expires_causes_no_reload(node):
@@ -164,7 +230,7 @@ def test_a_deletion_is_remembered_through_a_split_and_a_restart():
         node.start()
         for topic, cursor in cursors.items():
             with follow(node, "poll", topic, cursor=cursor) as notices:
-                assert "stale" in dict(until_live(notices))
+                assert (topic, "tidings.deleted") in map(summary, until_live(notices))
 
 
 def test_a_subscriber_hears_of_a_deletion_that_its_edge_has_missed():
@@ -179,7 +245,7 @@ def test_a_subscriber_hears_of_a_deletion_that_its_edge_has_missed():
             until(lambda: other.get("/v1/topics/lots/1")[0] == 200, 30)
             delete(other, "lots/1", None)
             edge.resume()
-            assert next(notices) == ("stale", {"topics": ["lots/+"]})
+            assert summary(next(notices)) == ("lots/1", "tidings.deleted")
 
 
 def test_a_read_returns_the_version_that_a_conditional_write_needs(node):
@@ -195,3 +261,21 @@ def test_a_read_returns_the_version_that_a_conditional_write_needs(node):
         status, headers, _ = node.get(path)
         condition = {"If-Match": headers["Tidings-Head"]}
         assert [status, *(node.request("PUT", path, "1", condition)[0] for _ in range(2))] == [expected, 200, 412]
+
+
+def test_the_version_of_a_value_fails_when_that_value_has_expired(node):
+    def write(version):
+        return node.request("PUT", "/v1/topics/seat", "sold", {"If-Match": version})[0]
+
+    def version():
+        return node.get("/v1/topics/seat")[1]["Tidings-Head"]
+
+    put(node, "seat", "held", "1h")
+    assert (version().endswith("-ttl"), write(version())) == (True, 200)
+    for later_version in (lambda _: version(), lambda position: position):
+        position = put(node, "seat", "held", "1ms")["position"]
+        until(lambda: node.get("/v1/topics/seat")[0] == 404)
+        held = f"{position.split('.')[1]}-ttl"  # as `get` has returned it within that millisecond
+        batch = node.request("POST", "/v1/publish", json.dumps([{"topic": "seat", "data": "sold", "ifMatch": held}]))
+        assert (write(held), json.loads(batch[2])["results"][0]["error"]["status"]) == (412, 412)
+        assert write(later_version(position)) == 200

@@ -86,7 +86,7 @@ export class Branch {
         onStart: () => this.#finishStart(),
         onEvent: (event) => this.#receive(event),
         onGap: (gap) => this.#whenStarted(() => subscription.receiveGap(gap, this)),
-        onStale: () => subscription.options.onStale(),
+        onStale: (topics) => this.#whenStarted(() => subscription.receiveStale(topics, this)),
         onLive: () => subscription.noteLive(this),
         onEnd: () => subscription.closeTopics(this),
         onMove: () => subscription.planSave(),

@@ -1,10 +1,11 @@
 // The current values of a filter, kept equal to those of the node.
 
+import { isDeletion } from "./core/reader.js";
 import { clearedType, decodedValue, defaultMaxBytes, sizeOf } from "./encoding.js";
 import { callHandler, RefusedError, tooLargeError } from "./errors.js";
 import { abortError, backgroundTimer, backoff, clocks, onAbort, reasonOf, Scope } from "./time.js";
 
-const shortestReloadPause = 250; // Deleting 1,000 topics sends many notices.
+const shortestReloadPause = 250; // Notices of stale values can come in rows.
 const reportInterval = 16; // one frame of a screen
 const sleepCheckInterval = 5_000;
 const shortestNoticedSleep = 2_000;
@@ -83,6 +84,7 @@ export class State {
     this.#isOutdated = false;
     const subscription = this.#client.subscribe(this.filter, (event) => this.#apply(event), {
       retained: true,
+      deletions: true,
       onLive: () => this.#catchUp(),
       onGap: () => this.#outdate(),
       onStale: () => this.#outdate(),
@@ -114,7 +116,7 @@ export class State {
     this.#setComplete(!this.#isOutdated);
   }
 
-  /** A load that is under way is finished first. Otherwise a row of deletions would keep all changes from the page. */
+  /** A load that is under way is finished first. Otherwise a row of notices would keep all changes from the page. */
   #outdate() {
     if (this.#isOutdated) return;
     this.#isOutdated = true;
@@ -142,7 +144,7 @@ export class State {
 
   #apply(event) {
     const table = this.#loading ?? this.#shown;
-    if (event.type === clearedType) this.#replace(table, event.topic, null);
+    if (event.type === clearedType || isDeletion(event)) this.#replace(table, event.topic, null);
     else if (event.retain) this.#replace(table, event.topic, this.#entryFor(event, table));
     const { maxBytes = defaultMaxBytes } = this.#options;
     if (table.bytes > maxBytes) this.#fail(tooLargeError([this.filter], maxBytes));

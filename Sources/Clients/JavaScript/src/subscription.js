@@ -116,9 +116,9 @@ export class Subscription {
     return this.#unstarted === null;
   }
 
-  /** Whether it is that of a `State`, which must hear of deletions, also in closed topics. */
+  /** Whether it must hear of deletions, also in closed topics. */
   get keepsState() {
-    return Boolean(this.options.onStale);
+    return Boolean(this.options.deletions);
   }
 
   staysFor(topic) {
@@ -204,6 +204,7 @@ export class Subscription {
     if (event.type === closedType) {
       this.closing = event;
       if (!this.keepsState) this.#close(event.topic, branch, { isRepeat });
+      else if (!isRepeat) callHandler(this.options.onClose, event.topic, this);
     } else if (event.type === revertedType && this.options.load) {
       this.#registry.reload(this);
     } else if (!isRepeat) {
@@ -221,6 +222,16 @@ export class Subscription {
       return this.#registry.restart(branch);
     callHandler(this.options.onGap, { ...gap, topics: stays.map(({ filter }) => filter) }, this);
     if (this.options.load) this.#registry.reload(this);
+  }
+
+  /**
+   * A topic may have been deleted, and the node no longer knows its name. A filter without wildcards is that name, so
+   * its deletion still comes as an event. `load` is not called: it may return the same cursor, and so never end.
+   */
+  receiveStale(topics, { cursor }) {
+    if (this.options.onStale) return this.options.onStale();
+    if (topics.some(hasWildcard))
+      callHandler(this.options.onGap, { reason: "stale", from: cursor, to: cursor, topics }, this);
   }
 
   /** The node says that nothing follows on the topics of this branch. */

@@ -296,6 +296,7 @@ class Client:
         include_closed: bool = False,
         timeout: float | None = None,
         newest: bool = False,
+        deletions: bool = False,
         on_refused: OnRefused | None = None,
         on_connection_state: OnConnectionState | None = None,
     ) -> Subscription:
@@ -313,6 +314,7 @@ class Client:
                     include_closed=include_closed,
                     timeout=timeout,
                     newest=newest,
+                    deletions=deletions,
                     on_refused=on_refused,
                     on_connection_state=on_connection_state,
                 )

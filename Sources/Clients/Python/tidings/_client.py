@@ -214,6 +214,7 @@ class AsyncClient:
         include_closed: bool = False,
         timeout: float | None = None,
         newest: bool = False,
+        deletions: bool = False,
         on_refused: OnRefused | None = None,
         on_connection_state: OnConnectionState | None = None,
     ) -> AsyncSubscription:
@@ -226,6 +227,9 @@ class AsyncClient:
         first). A `consumer` that exists begins after its last `ack`. `include_closed` also yields the notices `tidings.closed`. With
         `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued. With `newest`, a
         subscription that is behind gets only the newest message of each topic.
+
+        With `deletions`, a message of the type `tidings.deleted` says that a topic was deleted: drop that topic's earlier messages. The
+        subscription then stays open when its topics are closed.
 
         To join and leave rooms, start with any filters or none, and call the subscription's `add` and `remove`. If you resume from a
         stored `cursor` with more filters than before, name the new ones in `added` too, so that they start with new messages.
@@ -245,6 +249,7 @@ class AsyncClient:
             include_closed=include_closed,
             timeout=timeout,
             newest=newest,
+            deletions=deletions,
             on_refused=on_refused,
             on_connection_state=on_connection_state,
         )

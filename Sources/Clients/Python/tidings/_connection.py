@@ -51,7 +51,7 @@ class Connection:
         self._began = 0.0
         self._retry = 0.0  # seconds that the node wants this client to wait when the stream has ended
         self._expects_end = False  # The node ends this stream for a reason that only concerns this client.
-        self._can_close = False  # Only a stream without wildcards ends with its topics.
+        self._can_close = False  # Only a stream without wildcards and without `stale` ends with its topics.
 
     def enter(self, state: ConnectionState) -> None:
         if self.state not in (state, "closed"):
@@ -75,7 +75,7 @@ class Connection:
         await self._transport.attempt(url, credentials, "POST", "/v1/events", accept, body=body, stream=kind)
         self._url, self._began, self._retry, self.failure = url, time.monotonic(), 0, None
         self.has_caught_up = self._expects_end = False
-        self._can_close = not any(map(has_wildcard, filters))
+        self._can_close = "notify" not in query and not any(map(has_wildcard, filters))
         if self._stream and self.state == "connecting":
             self.enter("catching-up")
         return self._stream is not None
@@ -137,6 +137,8 @@ class Connection:
             if not (data or name):
                 return Event(id) if id else None
             fields = parse_json(data) if data else {}
+            if name == "tidings.gap" and fields.get("explained"):
+                return Event(id)  # The lost messages went with their topics, and the events of those deletions follow.
             # The other fields of a newer node's notice can have any type.
             if name.startswith("tidings.") and not (isinstance(fields, dict) and "position" in fields):
                 return Event(id, name, _checked(name, fields), size=len(data))
@@ -163,6 +165,7 @@ class Connection:
 
 _REQUIRED_FIELDS = {
     "tidings.gap": ("reason", "topics"),
+    "tidings.stale": ("topics",),
     "tidings.refused": ("topic", "status"),
     "tidings.checkpoint": ("addedCursor",),
     "tidings.started": ("cursor",),

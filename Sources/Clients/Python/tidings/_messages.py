@@ -43,6 +43,13 @@ class Message:
     """The seconds that were left of its time to live when it arrived."""
 
     @property
+    def _ends_value(self) -> bool:
+        """Whether the topic has no current value after this event."""
+        return self.type in (CLEARED, "tidings.deleted") or (
+            self.type == "tidings.removed" and "cleared" in self.properties
+        )
+
+    @property
     def _size(self) -> int:
         data = self.data if isinstance(self.data, (str, bytes)) else json.dumps(self.data)
         return len(data) + len(self.topic) + MESSAGE_OVERHEAD
@@ -53,7 +60,10 @@ class Gap:
     """Messages may be missing. The subscription continues with the next available one. A gap can be repeated."""
 
     reason: str
-    """`expired`, `deleted`, `restored`, `foreign`, `future`, or `truncated` if there are more last messages than a subscription can get."""
+    """`expired`, `deleted`, `restored`, `foreign`, `future`, or `truncated` if there are more last messages than a subscription can get.
+
+    With `deletions` and a wildcard, `stale` says that a topic may have been deleted during a long absence.
+    """
     skipped: int | None
     """The number of missing messages, if the node knows it."""
     cursor: str

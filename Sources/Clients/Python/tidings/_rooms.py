@@ -25,7 +25,7 @@ from ._errors import (
     TooLargeError,
     UnavailableError,
 )
-from ._filters import Filters
+from ._filters import Filters, has_wildcard
 from ._inbox import Inbox, Item
 from ._messages import CLOSED, Gap, Message
 from ._transport import refusal_of_filter
@@ -144,6 +144,7 @@ class Options:
     include_closed: bool = False
     is_consumer: bool = False
     skips_refused: bool = False
+    deletions: bool = False
 
 
 class Rooms:
@@ -258,6 +259,8 @@ class Rooms:
         if not added and (not kept or self._are_all_closed):
             return None
         query: dict[str, object] = {"newest": self._options.newest, "skipRefused": not self._options.is_consumer}
+        if self._options.deletions:
+            query["notify"] = ["live", "stale"]
         if kept and self.cursor:
             query["cursor"] = self.cursor
         if added:
@@ -423,6 +426,9 @@ class Rooms:
     def _item_of(self, event: Event) -> Item | None:
         if event.notice == "tidings.gap":
             return Item(Gap(event.fields["reason"], event.fields.get("skipped"), "", tuple(event.fields["topics"])))
+        # The deletion of a filter without wildcards always comes as an event.
+        if event.notice == "tidings.stale" and any(map(has_wildcard, event.fields["topics"])):
+            return Item(Gap("stale", None, "", tuple(event.fields["topics"])))
         if event.message and (event.notice != CLOSED or self._options.include_closed):
             return Item(event.message, event.size)
         return None

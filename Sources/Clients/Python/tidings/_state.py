@@ -11,12 +11,12 @@ from typing import Any
 from ._callbacks import tell
 from ._errors import AddressError, InvalidValueError
 from ._rooms import too_large
-from ._messages import CLEARED, Message
+from ._messages import Message
 from ._connection import Connection, ConnectionState, Event, ReconnectError
 from ._transport import Credentials, Transport, closed_error, log
 from ._updating import decoded
 
-RELOAD_PAUSE = 0.25  # seconds before a reload, and up to as much again at random. Deleting many topics asks for many
+RELOAD_PAUSE = 0.25  # seconds before a reload, and up to as much again at random
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ class _Values:
 
     def apply(self, message: Message, now: float) -> bool:
         """Returns whether the message concerns its topic's value."""
-        if not message.retain and message.type != CLEARED:
+        if not message.retain and not message._ends_value:
             return False
         self.remove(message.topic)
         if message.retain:
@@ -111,6 +111,7 @@ class AsyncState(Mapping[str, Any]):
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._readers: weakref.WeakSet[_Reader] = weakref.WeakSet()
         self._is_complete = False
+        self._is_outdated = False  # A gap has come during the load, so another load follows.
         self._error: BaseException | None = None
         self._loaded: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._task = transport.spawn(self._run())
@@ -248,6 +249,7 @@ class AsyncState(Mapping[str, Any]):
         start: dict[str, object] = {"cursor": self._cursor} if self._cursor else {"retained": True}
         if not self._cursor:
             self._loading, self._wakes = _Values(self._filter, self._max_bytes), self._transport.wakes
+            self._is_outdated = False
         await self._transport.retry(
             attempt, [self._filter], forever=not self._gives_up, on_failure=self._connection.fail
         )
@@ -266,18 +268,21 @@ class AsyncState(Mapping[str, Any]):
 
     def _handle(self, event: Event) -> None:
         if event.notice in ("tidings.gap", "tidings.stale") or self._has_slept:
-            self._forget_cursor()
-            raise ReconnectError
+            self._is_outdated = True
         if event.notice == "tidings.live" and self._loading:
             self._values, self._loading = self._loading, None
             self._show([*self._shown, *self._values.entries])
-            self._set_complete(True)
+            self._set_complete(not self._is_outdated)
             if not self._loaded.done():
                 self._loaded.set_result(None)
         elif event.message:
             has_changed = (self._loading or self._values).apply(event.message, asyncio.get_running_loop().time())
             if has_changed and not self._loading:
                 self._show([event.message.topic])
+        # A load is finished first. Otherwise a row of notices would keep all changes from the application.
+        if self._is_outdated and not self._loading:
+            self._forget_cursor()
+            raise ReconnectError
         self._cursor = event.id or self._cursor
 
     def _show(self, topics: list[str]) -> None:

@@ -172,6 +172,7 @@ async def subscribe(
     include_closed: bool = False,
     timeout: float | None = None,
     newest: bool = False,
+    deletions: bool = False,
     on_refused: OnRefused | None = None,
     on_connection_state: OnConnectionState | None = None,
 ) -> AsyncSubscription:
@@ -190,7 +191,7 @@ async def subscribe(
             "POST", "/v1/events", lambda each: str(each.json()["cursor"]), body=query, topics=filters, forever=True
         )
         start = named
-    options = Options(start, newest, include_closed, consumer is not None, on_refused is not None)
+    options = Options(start, newest, include_closed, consumer is not None, on_refused is not None, deletions)
     rooms = Rooms(filters, set(added), str(start.get("cursor") or ""), options)
     reader = Reader(transport, rooms, Connection(transport, on_connection_state))
     try:

@@ -79,6 +79,11 @@ interface class TidingsClient {
   /// With [newest], a subscription that is behind skips to the newest message
   /// of each topic. With [presence], it also follows who is online.
   ///
+  /// With [deletions], a message of the type `tidings.deleted` says that a topic
+  /// was deleted: drop that topic's earlier messages. The subscription then
+  /// stays open when its topics are closed. With a wildcard, an absence of more
+  /// than a minute can cause a gap with the reason `stale` instead.
+  ///
   /// If the user may not read one of the filters, or no longer, the stream ends
   /// with [TidingsErrorKind.forbidden]. With [onRefused], it calls that function
   /// instead and continues, until it loses its last filter. A subscription whose
@@ -87,10 +92,18 @@ interface class TidingsClient {
     Iterable<String> filters, {
     StartAt from = StartAt.latest,
     bool newest = false,
+    bool deletions = false,
     PresenceOptions? presence,
     void Function(String filter, TidingsException error)? onRefused,
-  }) =>
-      startSubscription(_transport, filters, from, presence, newest, onRefused);
+  }) => startSubscription(
+    _transport,
+    filters,
+    from,
+    presence,
+    newest,
+    deletions,
+    onRefused,
+  );
 
   /// Follows the current values (retained messages) of all topics that match
   /// [filter], such as `lots/+`.

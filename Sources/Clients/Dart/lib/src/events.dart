@@ -23,8 +23,8 @@ final class TidingsGap extends TidingsEvent {
   /// Creates a gap, for example in your tests.
   const TidingsGap(this.reason, this.topics, {this.skipped, super.cursor});
 
-  /// One of `expired`, `deleted`, `restored`, `foreign`, `future` and
-  /// `truncated`. A later release may add more.
+  /// One of `expired`, `deleted`, `restored`, `foreign`, `future`, `truncated`
+  /// and, in a subscription with `deletions`, `stale`. A later release may add more.
   final String reason;
 
   /// The filters that may have lost messages.

@@ -56,7 +56,7 @@ abstract interface class Receiver {
   /// Takes the place after all that was delivered.
   void advance(Place place);
 
-  /// Takes `tidings.live`, `tidings.stale` or `tidings.presence`.
+  /// Takes `tidings.live` or `tidings.presence`.
   void notice(String name, Map<String, Object?> json);
 
   /// The reader has ended, after [error] or because all topics are closed.
@@ -404,6 +404,8 @@ final class Reader {
   /// Whether an event is a message or a gap. A newer node can have more notices.
   bool _isItem(String? name, Object? json) => switch ((name, json)) {
     (_, null) || ('tidings.closed', _) => false,
+    // The lost messages went with their topics, whose deletions follow as events.
+    ('tidings.gap', {'explained': true}) => false,
     ('tidings.gap', _) || (_, {'position': _}) => true,
     _ => !(name ?? '').startsWith('tidings.'),
   };
@@ -453,7 +455,11 @@ final class Reader {
         exchange.liveFor.start();
         _report(TidingsConnectionState.live);
         _receiver.notice(name, json);
-      case 'tidings.stale' || 'tidings.presence':
+      case 'tidings.stale':
+        final place = rooms.place;
+        final gap = parseGap({...json, 'reason': 'stale'}, place.cursor);
+        _receiver.deliver(gap, 0, place);
+      case 'tidings.presence':
         _receiver.notice(name, json);
       // The stream would continue without some filters, and its cursor would
       // pass their messages.

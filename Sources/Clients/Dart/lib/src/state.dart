@@ -8,7 +8,7 @@ import 'reader.dart';
 import 'rooms.dart';
 import 'transport.dart';
 
-/// Deleting 1,000 topics sends many notices, which should not cause 1,000 loads.
+/// A row of 1,000 notices should not cause 1,000 loads.
 const _reloadInterval = Duration(milliseconds: 250);
 
 const _outageCheckInterval = Duration(milliseconds: 250);
@@ -71,7 +71,7 @@ final class TidingsState extends Stream<StateUpdate> {
 
   final _Copy _copy;
 
-  /// Completes when the state is first complete. It fails if the filter is
+  /// Completes when the first load has finished. It fails if the filter is
   /// refused, or the values are too large.
   Future<void> get ready => _copy.ready.future;
 
@@ -164,12 +164,16 @@ final class _Copy implements Receiver {
   Map<String, TidingsMessage>? snapshot;
   var _loaded = _Values();
   var phase = _Phase.loading;
+
+  /// A gap has come during the load, so another load follows.
+  var _isLoadOutdated = false;
   var _failedLoads = 0;
   Timer? _reload;
   AsyncError? failure;
 
   void _load() {
     phase = _Phase.loading;
+    _isLoadOutdated = false;
     _sinceLoad
       ..reset()
       ..start();
@@ -177,11 +181,7 @@ final class _Copy implements Receiver {
   }
 
   void _loadAgain() {
-    if (phase == _Phase.outdated) return;
-    final backoff = phase == _Phase.loading
-        ? _transport.backoff(++_failedLoads)
-        : _transport.backoff(1);
-    _loaded = _Values();
+    final backoff = _transport.backoff(++_failedLoads);
     _enter(_Phase.outdated);
     final rest = _reloadInterval - _sinceLoad.elapsed;
     _reload = Timer(rest.isNegative ? backoff : rest + backoff, _load);
@@ -196,10 +196,21 @@ final class _Copy implements Receiver {
 
   @override
   void deliver(TidingsEvent event, int size, Place place) {
-    if (phase == _Phase.outdated || phase == _Phase.ended) return;
-    if (event is! TidingsMessage) return _loadAgain();
-    if (!event.setsValue && event.type != 'tidings.cleared') return;
-    final value = event.type == 'tidings.cleared' ? null : event;
+    if (phase == _Phase.ended) return;
+    if (event is! TidingsMessage) {
+      // A load is finished first. Otherwise a row of notices would keep all
+      // changes from the application.
+      if (phase == _Phase.loading) _isLoadOutdated = true;
+      if (phase == _Phase.complete) _loadAgain();
+      return;
+    }
+    final endsValue = switch (event.type) {
+      'tidings.cleared' || 'tidings.deleted' => true,
+      'tidings.removed' => event.properties.containsKey('cleared'),
+      _ => false,
+    };
+    if (!event.setsValue && !endsValue) return;
+    final value = endsValue ? null : event;
     final isLoading = phase == _Phase.loading;
     isLoading ? _loaded.set(event.topic, value) : _show(event.topic, value);
     if ((isLoading ? _loaded : shown).bytes > _maxBytes) {
@@ -209,14 +220,17 @@ final class _Copy implements Receiver {
 
   @override
   void notice(String name, Map<String, Object?> json) {
-    if (name == 'tidings.stale') return _loadAgain();
     if (name != 'tidings.live' || phase != _Phase.loading) return;
     for (final topic in {...shown.values.keys, ..._loaded.values.keys}) {
       _show(topic, _loaded.values[topic]);
     }
     _loaded = _Values();
-    _failedLoads = 0;
-    _enter(_Phase.complete);
+    if (_isLoadOutdated) {
+      _loadAgain();
+    } else {
+      _failedLoads = 0;
+      _enter(_Phase.complete);
+    }
     if (!ready.isCompleted) ready.complete();
   }
 

@@ -73,6 +73,7 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
     StartAt start,
     PresenceOptions? presence,
     bool newest,
+    bool deletions,
     this._onRefused,
   ) {
     _receiver = _Receiver(
@@ -82,7 +83,10 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
       transport,
       _receiver,
       onLost: _reportLoss,
-      parameters: {if (newest) 'newest': true},
+      parameters: {
+        if (newest) 'newest': true,
+        if (deletions) 'notify': ['live', 'ping', 'stale'],
+      },
       presence: presence,
     );
     ready = _reader.rooms.begin(filters, start._start, added: start._added)
@@ -225,8 +229,12 @@ final class _Receiver implements Receiver {
   bool get isEmpty => inbox.isEmpty;
 
   @override
-  void deliver(TidingsEvent event, int size, Place place) =>
-      inbox.add((event: event, size: size, place: place));
+  void deliver(TidingsEvent event, int size, Place place) {
+    // The deletion of a filter without wildcards always comes as an event.
+    final isStale = event is TidingsGap && event.reason == 'stale';
+    if (isStale && !event.topics.any(hasWildcard)) return;
+    inbox.add((event: event, size: size, place: place));
+  }
 
   @override
   void advance(Place place) => inbox.advance(place);

@@ -6,6 +6,14 @@ import { hasWildcard, matches } from "./filters.js";
 /** The type of the notice that no message follows on a topic. */
 export const closedType = "tidings.closed";
 
+/** The type of the event that a topic was deleted. */
+export const deletedType = "tidings.deleted";
+
+/** Whether only those get this event who ask for deletions. Its topic has no current value afterwards. */
+export function isDeletion({ type, properties }) {
+  return type === deletedType || (type === "tidings.removed" && properties?.cleared === "true");
+}
+
 /** The events that wait for a slow `for await` loop, or for the older messages of their reader. */
 export const maximumWaitingEvents = 1_000;
 
@@ -15,8 +23,8 @@ const noNotes = { text: "", filters: [] };
  * Reads the log for one subscription, from one start. It takes the items of a stream that can begin before its cursor
  * and can have the topics of others, and hands each of its own messages to `output` once and in order.
  *
- * `output` has `onStart()`, `onEvent(event)`, `onGap(gap)`, `onEnd()`, `onMove()` and `onLive()`, and with `keepsState`
- * also `onStale()`. Each of them may stop the reader.
+ * `output` has `onStart()`, `onEvent(event)`, `onGap(gap)`, `onEnd()`, `onMove()` and `onLive()`. Each of them may
+ * stop the reader. With `keepsState`, it also gets deletions as events, or else `onStale(filters)`.
  */
 export class Reader {
   /** Everything up to here has been handed over, or was reported as a gap. It is null until the start is confirmed. */
@@ -103,7 +111,7 @@ export class Reader {
       this.#lastPosition = event.type === closedType ? null : event.position;
       this.#output.onMove();
     }
-    if (this.wants(event.topic)) this.#output.onEvent(event);
+    if (this.wants(event.topic) && (this.keepsState || !isDeletion(event))) this.#output.onEvent(event);
   }
 
   /** The node has sent everything up to these places, even if no message matched. */
@@ -125,15 +133,16 @@ export class Reader {
   }
 
   /** Reports a gap wherever the cursor is: the lost messages can lie after the gap's `to`. */
-  reportGap(gap) {
-    if (!this.isStopped) this.#output.onGap(gap);
+  reportGap({ explained, ...gap }) {
+    // The lost messages went with their topics, and the events of those deletions follow.
+    if (!this.isStopped && !(explained && this.keepsState)) this.#output.onGap(gap);
   }
 
   /** A current value of these filters has changed in a way that no event shows. */
   reportStale(filters) {
-    if (this.keepsState && !this.isStopped && this.filters.some((each) => filters.includes(each))) {
-      this.#output.onStale();
-    }
+    if (!this.keepsState || this.isStopped || filters.length === 0) return;
+    const own = this.filters.filter((each) => filters.includes(each));
+    if (own.length > 0) this.#output.onStale(own);
   }
 
   /** It has everything up to the end of the log. */

@@ -3,8 +3,8 @@ import Foundation
 /// What a ``StreamReader`` hands on.
 enum Delivery: Sendable {
   case item(Item)
-  /// The notices `tidings.live`, `tidings.stale` and `tidings.presence`.
-  case live, stale
+  /// The notices `tidings.live` and `tidings.presence`.
+  case live
   case presence(Data)
   /// A stream for members goes on without this room.
   case lost(Topic, TidingsError)

@@ -37,6 +37,7 @@ public struct Gap: Sendable, Decodable {
   /// - `foreign`: the cursor belongs to another cluster.
   /// - `future`: the cursor is beyond the newest message.
   /// - `truncated`: there are more last messages than a subscription can get, so it starts with the newest of them.
+  /// - `stale`: only with `deletions` and a wildcard. A topic may have been deleted during a long absence.
   public let reason: String
   /// The number of missing messages, if the node knows it.
   public let skipped: UInt64?
@@ -46,6 +47,12 @@ public struct Gap: Sendable, Decodable {
   public let topics: [String]
 
   private enum CodingKeys: CodingKey { case reason, skipped, topics }
+
+  init(stale topics: [String]) {
+    reason = "stale"
+    skipped = nil
+    self.topics = topics
+  }
 
   /// Decodes the notice of a node.
   public init(from decoder: any Decoder) throws {
@@ -114,6 +121,11 @@ public struct Message: Sendable {
 extension Message {
   /// The type of the message that removes a topic's current value.
   static let clearedType = "tidings.cleared"
+
+  /// Whether the topic has no current value after this event.
+  var endsValue: Bool {
+    type == Self.clearedType || type == "tidings.deleted" || (type == "tidings.removed" && properties["cleared"] != nil)
+  }
 
   /// What the message counts towards the limit of a state.
   var cost: Int { data.count + topic.utf8.count + 512 }

@@ -109,7 +109,7 @@ actor PresenceHub {
         switch delivery {
         case .presence(let notice): apply(notice, to: stream)
         case .lost(let topic, let error): fail(topic, in: stream, error)
-        case .item, .live, .stale: break
+        case .item, .live: break
         }
       }
     } catch {

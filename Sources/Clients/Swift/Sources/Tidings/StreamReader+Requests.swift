@@ -59,6 +59,9 @@ extension StreamReader {
 
   private struct Notice: Decodable {
     let cursor, addedCursor, stream: String?
+    let topics: [String]?
+    /// The messages of a gap went with their topics, and the events of those deletions follow.
+    let explained: Bool?
   }
 
   func run() async throws {
@@ -164,11 +167,12 @@ extension StreamReader {
     case .last(let count): query.last = count
     case .after(let cursor): query.addedCursor = cursor
     }
+    if case .subscription(_, true, _, _) = purpose { query.notify = ["live", "stale"] }
     switch purpose {
     // Later, the cursor replaces the consumer, whose stream would begin at the last acknowledgement again.
-    case .subscription(_, let consumer?, _) where rooms.cursor == nil:
+    case .subscription(_, _, let consumer?, _) where rooms.cursor == nil:
       (query.consumer, query.ack, query.skipRefused) = (consumer, "explicit", nil)
-    case .subscription(let newest, _, _): query.newest = newest ? true : nil
+    case .subscription(let newest, _, _, _): query.newest = newest ? true : nil
     case .state: query.notify = ["live", "stale"]
     case .members:
       query = Query(notify: ["live", "ping"], presence: filters, format: "json", skipRefused: true)
@@ -257,7 +261,8 @@ extension StreamReader {
     var item: Item?
     if let data = event.data, !data.isEmpty {
       if event.type == "tidings.gap" {
-        item = .gap(try JSONDecoder().decode(Gap.self, from: data))
+        let isExplained = try JSONDecoder().decode(Notice.self, from: data).explained == true
+        if !isExplained { item = .gap(try JSONDecoder().decode(Gap.self, from: data)) }
       } else if try event.type == "tidings.closed" || event.isNotice {
         try handle(notice: event.type, data, of: exchange)
         try Task.checkCancellation()
@@ -326,7 +331,11 @@ extension StreamReader {
       exchange.liveSince = .now
       connection.report(.live)
       if case .state = purpose { pass(.live) }
-    case "tidings.stale": pass(.stale)
+    case "tidings.stale":
+      let topics = try JSONDecoder().decode(Notice.self, from: data).topics ?? []
+      // The deletion of a filter without wildcards always comes as an event.
+      if case .subscription = purpose, !topics.map(Topic.init).contains(where: \.hasWildcard) { return }
+      deliver(.gap(Gap(stale: topics)), size: data.count)
     case "tidings.presence": pass(.presence(data))
     // The stream would continue without some filters, and its cursor would pass their messages.
     case "tidings.revoked": exchange.interrupt()

@@ -8,7 +8,8 @@ import Foundation
 /// This file has the calls of the owner and the grants. `StreamReader+Requests` has the streams.
 actor StreamReader {
   enum Purpose: Sendable {
-    case subscription(newest: Bool, consumer: String?, onRefused: (@Sendable (String, TidingsError) -> Void)?)
+    case subscription(
+      newest: Bool, deletions: Bool, consumer: String?, onRefused: (@Sendable (String, TidingsError) -> Void)?)
     case state(maxBytes: Int)
     /// The stream has no messages and no cursor.
     case members
@@ -56,7 +57,7 @@ actor StreamReader {
     rooms = if case .members = purpose { Rooms(cursor: "") } else { Rooms(cursor: nil) }
   }
 
-  var consumer: String? { if case .subscription(_, let consumer, _) = purpose { consumer } else { nil } }
+  var consumer: String? { if case .subscription(_, _, let consumer, _) = purpose { consumer } else { nil } }
   var filters: [String] { rooms.all.map(\.filter.text) }
   var place: Place { inbox.place }
 
@@ -369,7 +370,7 @@ actor StreamReader {
       switch purpose {
       case .members: inbox.add(.lost(room.filter, error), place: rooms.place)
       case _ where room.isBeingAdded: room.started.resolve(.failure(error))
-      case .subscription(_, _, let onRefused?) where isOpenEnded || rooms.all.count > 1:
+      case .subscription(_, _, _, let onRefused?) where isOpenEnded || rooms.all.count > 1:
         onRefused(room.filter.text, error)
       case .subscription where isOpenEnded: log("Lost the filter '\(room.filter.text)': \(error)")
       case .subscription, .state:

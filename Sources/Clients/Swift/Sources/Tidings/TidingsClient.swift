@@ -68,10 +68,15 @@ public struct TidingsClient: Sendable {
   /// - Parameter consumer: A name under which the cluster stores the progress. A consumer that exists ignores `start`,
   ///   and begins after the last ``TidingsSubscription/acknowledge(_:)``.
   /// - Parameter newest: Whether a subscription that is behind gets only the newest message of each topic.
-  public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false)
+  /// - Parameter deletions: Adds a message of the type `tidings.deleted` when a topic is deleted: drop that topic's
+  ///   earlier messages. The subscription then stays open when its topics are closed.
+  public func subscribe(
+    _ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false,
+    deletions: Bool = false
+  )
     async throws -> TidingsSubscription
   {
-    try await subscribe([filter], from: start, consumer: consumer, newest: newest)
+    try await subscribe([filter], from: start, consumer: consumer, newest: newest, deletions: deletions)
   }
 
   /// Starts one subscription for several filters. The list can be empty; see ``TidingsSubscription/add(_:from:)``.
@@ -84,7 +89,7 @@ public struct TidingsClient: Sendable {
   /// may replay all their stored messages.
   public func subscribe(
     _ filters: [String], from start: Start = .latest, added: [String] = [], consumer: String? = nil,
-    newest: Bool = false,
+    newest: Bool = false, deletions: Bool = false,
     onRefused: (@Sendable (_ filter: String, TidingsError) -> Void)? = nil
   ) async throws -> TidingsSubscription {
     guard consumer == nil || onRefused == nil else {
@@ -92,7 +97,8 @@ public struct TidingsClient: Sendable {
         .invalidRequest, "A consumer cannot skip a topic that is refused. Pass either consumer or onRefused.")
     }
     return try await TidingsSubscription(
-      filters, start: start, added: added, consumer: consumer, newest: newest, onRefused: onRefused,
+      filters, start: start, added: added, consumer: consumer, newest: newest, deletions: deletions,
+      onRefused: onRefused,
       transport: transport)
   }
 

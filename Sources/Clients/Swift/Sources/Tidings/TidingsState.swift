@@ -37,7 +37,7 @@ public final class TidingsState: AsyncSequence, Sendable {
 
   fileprivate let copy: StateCopy
 
-  /// Returns when the state is complete.
+  /// Returns when the first load has finished.
   init(_ filter: String, maxBytes: Int, transport: Transport, givesUp: Bool) async throws {
     copy = StateCopy(reader: StreamReader(.state(maxBytes: maxBytes), transport: transport), maxBytes: maxBytes)
     try await copy.reader.begin([filter], from: .retained, givesUp: givesUp)
@@ -76,7 +76,7 @@ public final class TidingsState: AsyncSequence, Sendable {
 /// Applies a stream's items to the values. Whatever the items cannot tell it, it learns in one way: it loads all values
 /// again, and compares.
 private final class StateCopy: Sendable {
-  /// Deleting 1,000 topics sends many notices, which should not cause 1,000 loads.
+  /// A row of 1,000 notices should not cause 1,000 loads.
   static let reloadInterval = Duration.milliseconds(250)
 
   let reader: StreamReader
@@ -110,12 +110,10 @@ private final class StateCopy: Sendable {
 
   func follow() async {
     do {
-      var failedLoads = 0
       var began = ContinuousClock.now
-      while let wasComplete = try await read() {
+      while try await readUntilOutdated() {
         change { $0.setComplete(false) }
-        failedLoads = wasComplete ? 1 : failedLoads + 1
-        let backoff = reader.transport.backoff(failures: failedLoads, retryAfter: nil)
+        let backoff = reader.transport.backoff(failures: 1, retryAfter: nil)
         try await Task.sleep(until: max(.now, began + Self.reloadInterval) + backoff)
         began = .now
         await reader.reload()
@@ -129,15 +127,15 @@ private final class StateCopy: Sendable {
     }
   }
 
-  /// Reads one load, and the changes after it. Returns whether the load was complete when the values became outdated, or
-  /// nil at the end.
-  private func read() async throws -> Bool? {
+  /// Reads one load, and the changes after it. Returns false at the end of the state.
+  private func readUntilOutdated() async throws -> Bool {
     var loading: Values? = Values()
+    var isOutdated = false
     while let delivery = try await reader.next() {
       switch delivery {
-      case .stale, .item(.gap): return loading == nil
-      case .item(.message(let message)) where message.setsValue || message.type == Message.clearedType:
-        let (topic, value) = (Topic(message.topic), message.type == Message.clearedType ? nil : message)
+      case .item(.gap): isOutdated = true
+      case .item(.message(let message)) where message.setsValue || message.endsValue:
+        let (topic, value) = (Topic(message.topic), message.endsValue ? nil : message)
         if loading == nil { change { show(value, of: topic, in: &$0) } } else { loading?.set(value, of: topic) }
         guard loading?.bytes ?? change({ $0.shown.bytes }) <= maxBytes else {
           throw TidingsError.tooLarge(limit: maxBytes)
@@ -147,13 +145,15 @@ private final class StateCopy: Sendable {
         loading = nil
         change { shared in
           for topic in Set(shared.shown.values.keys).union(loaded.keys) { show(loaded[topic], of: topic, in: &shared) }
-          shared.setComplete(true)
+          shared.setComplete(!isOutdated)
         }
         firstLoad.resolve(.success(()))
       case .item, .presence, .lost: break
       }
+      // A load is finished first. Otherwise a row of notices would keep all changes from the application.
+      if isOutdated, loading == nil { return true }
     }
-    return nil
+    return false
   }
 
   private func show(_ value: Message?, of topic: Topic, in shared: inout SharedValues) {

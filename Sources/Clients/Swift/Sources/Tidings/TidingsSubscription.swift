@@ -57,10 +57,12 @@ public final class TidingsSubscription: AsyncSequence, Sendable {
   private let reader: StreamReader
 
   init(
-    _ filters: [String], start: Start, added: [String], consumer: String?, newest: Bool,
+    _ filters: [String], start: Start, added: [String], consumer: String?, newest: Bool, deletions: Bool,
     onRefused: (@Sendable (String, TidingsError) -> Void)?, transport: Transport
   ) async throws {
-    reader = StreamReader(.subscription(newest: newest, consumer: consumer, onRefused: onRefused), transport: transport)
+    reader = StreamReader(
+      .subscription(newest: newest, deletions: deletions, consumer: consumer, onRefused: onRefused),
+      transport: transport)
     if let consumer { try await Self.create(consumer, filters, start, transport) }
     try await reader.begin(filters, from: start, added: added)
   }

@@ -94,6 +94,7 @@ Future<Object?> run(Command command) async {
         strings(command['filters']),
         from: start(command),
         newest: command['newest'] == true,
+        deletions: command['deletions'] == true,
         onRefused: command['continues'] == true
             ? (filter, _) => lost.add(filter)
             : null,

@@ -38,6 +38,7 @@ type command struct {
 	JSON, Publish                                                   any
 	Properties                                                      map[string][]string
 	RetryFor, ExpiresIn, AckWait, RetryDelay, TimeLimit             float64
+	Deletions                                                       bool
 	Count                                                           int
 	Last, Attempts, Concurrency                                     *int
 	Retain, Close, Retained, Newest, Server, Continues, ExpectsJSON bool
@@ -381,7 +382,7 @@ func enqueue(cl *client, c command) (calls []queued) {
 
 func subscribe(cl *client, c command) (err error) {
 	s := &subscription{states: []string{tidings.Connecting.String()}}
-	options := &tidings.SubscribeOptions{Start: start(c), Added: c.Added, Consumer: c.Consumer, Newest: c.Newest}
+	options := &tidings.SubscribeOptions{Start: start(c), Added: c.Added, Consumer: c.Consumer, Newest: c.Newest, Deletions: c.Deletions}
 	options.OnConnectionState = func(state tidings.ConnectionState) { s.note(&s.states, state.String()) }
 	if c.Continues {
 		options.OnRefused = func(filter string, _ error) { s.note(&s.lost, filter) }

@@ -71,7 +71,7 @@ public final class Adapter {
     List<Command> messages;
     Boolean stored;
     Integer count, last, concurrency, attempts, size, index, maxBytes;
-    boolean retain, close, retained, newest, continues, enter, server, expectsJson;
+    boolean retain, close, retained, newest, deletions, continues, enter, server, expectsJson;
   }
 
   /** Holds each call of the listener until a `take` wants its item. */
@@ -427,6 +427,7 @@ public final class Adapter {
     if (c.retained) options.from(Start.retained());
     if (c.added != null) options.added(c.added);
     if (c.newest) options.newest();
+    if (c.deletions) options.deletions();
     if (c.continues) options.skipRefused();
     Inbox inbox = new Inbox();
     synchronized (inbox) {

@@ -236,7 +236,12 @@ const commands = {
   async state({ name, client, filter, maxBytes, expectsJson }) {
     const copy = {};
     const invalid = new Set();
-    const onChange = (_, changes) => {
+    let noteLoad;
+    const firstLoad = new Promise((resolve) => {
+      noteLoad = resolve;
+    });
+    const onChange = ({ error }, changes) => {
+      if (!error) noteLoad();
       for (const topic of changes.removed) delete copy[topic];
       for (const { topic, data } of changes.changed) copy[topic] = data;
       for (const topic of [...changes.removed, ...changes.changed.map(({ topic }) => topic)]) invalid.delete(topic);
@@ -246,7 +251,7 @@ const commands = {
     subscriptions[name] = inbox;
     const options = { maxBytes, decode: expectsJson ? checkedObject : undefined, signal: inbox.lifetime.signal };
     states[name] = { copy, invalid, state: inbox.client.state(filter, onChange, options) };
-    await states[name].state.whenComplete();
+    await Promise.race([states[name].state.whenComplete(), firstLoad]);
   },
 
   values({ name }) {

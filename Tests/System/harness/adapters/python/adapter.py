@@ -184,7 +184,7 @@ def describe(item):
         fields |= {
             "properties": lists,
             "responseTopic": item.response_topic,
-            "correlation": item.correlation_data.hex(),
+            "correlation": item.correlation_data and item.correlation_data.hex(),
         }
     return fields
 

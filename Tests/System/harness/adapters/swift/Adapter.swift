@@ -25,7 +25,7 @@ enum Adapter {
     let json: [String: [Int?]]?
     let retryFor, loadTimeout, expiresIn, ackWait, retryDelay, timeLimit: Double?
     let count, last, concurrency, attempts: Int?
-    let retain, close, retained, newest, continues, enter, server: Bool?
+    let retain, close, retained, newest, deletions, continues, enter, server: Bool?
   }
 
   /// `publish` is a list in a token, and a boolean in a grant.
@@ -155,7 +155,7 @@ enum Adapter {
       if command.continues == true { onRefused = { filter, _ in lost.add(filter) } }
       subscriptions[name] = try await clients[command.client!]!.subscribe(
         command.filters!, from: start, added: command.added ?? [], consumer: command.consumer,
-        newest: command.newest == true, onRefused: onRefused)
+        newest: command.newest == true, deletions: command.deletions == true, onRefused: onRefused)
       connectionStates[name] = []
       Task { [changes = subscriptions[name]!.connectionStates] in
         for await state in changes { connectionStates[name]!.append(state == .catchingUp ? "catching-up" : "\(state)") }

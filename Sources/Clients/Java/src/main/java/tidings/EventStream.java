@@ -19,6 +19,11 @@ final class EventStream {
       return new Fields(data == null ? "{}" : data);
     }
 
+    /** The messages of an explained gap went with their topics, and the events of those deletions follow. */
+    boolean isUnexplainedGap() {
+      return type.equals("tidings.gap") && !fields().isTrue("explained");
+    }
+
     /** Returns the message in it, or null for a notice, such as one that a newer node has added. */
     Fields message() {
       if (data == null) return null;

@@ -71,6 +71,7 @@ final class Feed {
   private final Start start;
   private final String consumer;
   private final boolean newest;
+  private final boolean deletions;
   private final boolean skipsRefused;
 
   private Plan plan;
@@ -98,6 +99,7 @@ final class Feed {
     start = options.start;
     consumer = options.consumer;
     newest = options.newest;
+    deletions = options.deletions;
     skipsRefused = options.skipsRefused;
     cursor = visibleCursor = options.cursor;
     isOpenEnded = names.isEmpty();
@@ -359,7 +361,9 @@ final class Feed {
     List<String> topics = Filter.names(all);
     boolean canSetAside = consumer == null && (cursor != null || plan.addsFilters);
     Query query = connection.query(body(topics), topics,
-        call -> own.proof = canSetAside ? filters.prove(all, call) : transport.prove(topics, call));
+        call
+        -> own.proof = canSetAside ? filters.prove(all, call) : transport.prove(topics, call),
+        deletions ? new String[] {"stale"} : new String[0]);
     query.addsFilters = plan.added.stream().anyMatch(filter -> !filter.isInitial);
     return query;
   }
@@ -485,7 +489,8 @@ final class Feed {
       } else if (!plan.isAlone) {
         deliver(item, event.id);
       }
-      if (event.type.equals("tidings.closed") && !filters.any(filter -> Claims.hasWildcard(filter.name))) {
+      if (event.type.equals("tidings.closed") && !deletions
+          && !filters.any(filter -> Claims.hasWildcard(filter.name))) {
         connection.expectEnd();
       }
       return true;
@@ -588,9 +593,14 @@ final class Feed {
     if (event.data == null || event.type.equals("tidings.closed")) return null;
     Item item = new Item();
     item.size = event.data.length();
-    if (event.type.equals("tidings.gap")) {
-      item.gap = new Gap(event.fields());
+    if (event.isUnexplainedGap()) {
+      item.gap = new Gap(event.fields().string("reason"), event.fields().strings("topics"));
       return item;
+    }
+    if (event.type.equals("tidings.stale")) {
+      item.gap = new Gap("stale", event.fields().strings("topics"));
+      // The deletion of a filter without wildcards always comes as an event.
+      return item.gap.topics.stream().anyMatch(Claims::hasWildcard) ? item : null;
     }
     Fields fields = event.message();
     if (fields == null) return null;

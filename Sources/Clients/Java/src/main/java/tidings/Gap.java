@@ -12,14 +12,14 @@ public final class Gap {
   List<String> topics;
   String cursor;
 
-  Gap(Fields notice) {
-    reason = notice.string("reason");
-    topics = notice.strings("topics");
+  Gap(String reason, List<String> topics) {
+    this.reason = reason;
+    this.topics = topics;
   }
 
   /**
-   * Returns why: {@code expired}, {@code deleted}, {@code restored}, {@code truncated}, {@code foreign} or {@code
-   * future}. A newer node can have further reasons.
+   * Returns why: {@code expired}, {@code deleted}, {@code restored}, {@code truncated}, {@code foreign}, {@code
+   * future} or, with {@link SubscribeOptions#deletions}, {@code stale}. A newer node can have further reasons.
    */
   @NotNull
   public String getReason() {

@@ -28,7 +28,7 @@ import tidings.TidingsException.Kind;
  */
 public final class LiveState implements AutoCloseable {
   static final String CLEARED = "tidings.cleared";
-  /** Between the beginnings of two loads. Deleting 1,000 topics causes many. */
+  /** Between the beginnings of two loads. */
   private static final long RELOAD_PAUSE_MILLIS = 250;
   /** If the wall clock has gained this much on the timers, the device has slept. */
   private static final long SLEEP_MILLIS = 1_000;
@@ -78,6 +78,8 @@ public final class LiveState implements AutoCloseable {
   private final Values values = new Values();
   /** Replaces the values when it is complete. */
   private Values loading;
+  /** A gap has come during the load, so another load follows. */
+  private boolean isOutdated;
   private String cursor;
   private String requestedCursor;
   private long loadBegan = Transport.now() - 2 * RELOAD_PAUSE_MILLIS;
@@ -103,7 +105,7 @@ public final class LiveState implements AutoCloseable {
     transport.threads.start(task, this::run);
   }
 
-  /** Returns a future that completes when the state first has all values. While no node can be reached, it waits. */
+  /** Returns a future that completes when the first load has finished. While no node can be reached, it waits. */
   @NotNull
   public CompletableFuture<LiveState> loaded() {
     return transport.handOver(loaded);
@@ -227,6 +229,7 @@ public final class LiveState implements AutoCloseable {
       task.sleep(loadBegan + RELOAD_PAUSE_MILLIS + Transport.random(RELOAD_PAUSE_MILLIS) - Transport.now());
       synchronized (lock) {
         loading = new Values();
+        isOutdated = false;
         loadBegan = Transport.now();
         clockOffset = System.currentTimeMillis() - loadBegan;
       }
@@ -253,11 +256,13 @@ public final class LiveState implements AutoCloseable {
     Fields fields = event.message();
     synchronized (lock) {
       if (hasEnded) return false;
-      if (event.type.equals("tidings.gap") || event.type.equals("tidings.stale")) {
+      if (event.isUnexplainedGap() || event.type.equals("tidings.stale")) isOutdated = true;
+      if (event.type.equals("tidings.live") && loading != null) swap();
+      // A load is finished first. Otherwise a row of notices would keep all changes from the application.
+      if (isOutdated && loading == null) {
         reload();
         return false;
       }
-      if (event.type.equals("tidings.live") && loading != null) swap();
       if (fields != null) apply(fields);
       if (event.id != null) cursor = event.id;
       return true;
@@ -265,7 +270,9 @@ public final class LiveState implements AutoCloseable {
   }
 
   private void apply(Fields event) {
-    boolean isCleared = CLEARED.equals(event.optionalString("type"));
+    String type = event.optionalString("type");
+    boolean isCleared = CLEARED.equals(type) || "tidings.deleted".equals(type)
+        || "tidings.removed".equals(type) && "true".equals(event.object("properties").optionalString("cleared"));
     if (!isCleared && !event.isTrue("retain")) return;
     Entry entry = isCleared ? null : new Entry(new Message(event, null, gson), event.optionalString("ttl"));
     if (loading == null) {
@@ -282,7 +289,7 @@ public final class LiveState implements AutoCloseable {
     }
     loading.entries.forEach(this::show);
     loading = null;
-    isComplete = true;
+    isComplete = !isOutdated;
     connection.enter(ConnectionState.LIVE);
     loaded.complete(this);
     dispatcher.signal();

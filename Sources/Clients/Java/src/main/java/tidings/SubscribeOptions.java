@@ -15,6 +15,7 @@ public final class SubscribeOptions {
   Set<String> added = Collections.emptySet();
   String consumer;
   boolean newest;
+  boolean deletions;
   boolean skipsRefused;
 
   /** Creates the options of a subscription to new messages. */
@@ -58,6 +59,17 @@ public final class SubscribeOptions {
   @NotNull
   public SubscribeOptions newest() {
     newest = true;
+    return this;
+  }
+
+  /**
+   * Adds a message of the type {@code tidings.deleted} when a topic is deleted: drop that topic's earlier messages. The
+   * subscription then stays open when its topics are closed. With a wildcard, an absence of more than a minute can
+   * cause a {@link Gap} with the reason {@code stale} instead.
+   */
+  @NotNull
+  public SubscribeOptions deletions() {
+    deletions = true;
     return this;
   }
 
