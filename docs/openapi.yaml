@@ -2197,10 +2197,12 @@ paths:
       summary: Say how far the continuous backup is
       description: "Only for `tidings backup --continuous`: this request is no public interface."
       parameters:
-        - {name: cluster, in: query, required: true, description: The ID of the cluster that is backed up., schema: {type: string}, example: "0123456789ab"}
+        - {name: cluster, in: query, description: The ID of the cluster that is backed up. A report of only an error needs none., schema: {type: string}, example: "0123456789ab"}
         - {name: place, in: query, required: true, description: The folder or bucket., schema: {type: string}, example: "s3://backups/live"}
         - {name: lag, in: query, description: "The age of the newest moment that can be restored, in milliseconds.", schema: {type: integer, minimum: 0}}
         - {name: hole, in: query, description: The backup has got a hole since the last report., schema: {type: boolean}}
+        - {name: error, in: query, description: Why the command fails., schema: {type: string, minLength: 1, maxLength: 1024}}
+        - {name: ownerLives, in: query, description: "The command was refused, because the cluster that owns the place is running.", schema: {type: boolean}}
       responses:
         "200":
           description: The backup after the request.
@@ -3575,7 +3577,7 @@ components:
     Backup:
       type: object
       description: The continuous backup. Missing in the status until the cluster is created.
-      required: [state, place, reaches, behindSince, lastHole]
+      required: [state, place, reaches, behindSince, lastHole, error]
       additionalProperties: false
       properties:
         state: {enum: [current, behind, none]}
@@ -3583,6 +3585,7 @@ components:
         reaches: {type: [string, "null"], description: "All that was acknowledged before this time can be restored. Updated once a minute, and null before the first base."}
         behindSince: {type: [string, "null"]}
         lastHole: {type: [string, "null"], description: When the backup last found that it could not continue the log.}
+        error: {type: [string, "null"], description: "The last error of the command, while the backup is behind."}
     Totals:
       type: object
       required: [connections, topics, published, delivered, publishRate, deliverRate, behind, latency]
@@ -3635,7 +3638,7 @@ components:
           additionalProperties: false
           properties:
             free: {type: integer, description: bytes that messages can use}
-            fullIn: {type: integer, description: "seconds until the disk is full; only while it fills"}
+            fullIn: {type: integer, description: "seconds until the disk is full despite the retention; only within a week"}
             syncMilliseconds: {type: integer, description: "the shortest of the last four syncs; missing in the first seconds"}
         busiestLoop:
           type: object

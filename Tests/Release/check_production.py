@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -B
-"""Runs docs/install/production.md on three fresh Debian systems with systemd, and then replaces the first one.
+"""Runs docs/install/production.md on three fresh Debian systems with systemd, replaces the first one, and then all three.
 
 usage: Tests/Release/check_production.py RELEASE
 
@@ -76,6 +76,10 @@ class Machine(Page):
     def write(self, block):
         (self.folder / block.words[1]).write_text(self.localize("\n".join(block.lines) + "\n"))
 
+    def block_with(self, text):
+        [block] = [block for block in self.blocks if any(text in line for line in block.lines)]
+        return block
+
     def sign_in(self):
         self.output_of(
             "export TIDINGS_URL=https://events.example.com TIDINGS_CA=~/production/ca.pem TIDINGS_USER=admin"
@@ -110,7 +114,7 @@ def network():
 
 
 def follow_page(machines):
-    places = [("each", "first"), ("each",), ("each", "third")]
+    places = [("each", "spare", "first"), ("each", "spare"), ("each", "spare", "third")]
     for block in machines[0].blocks:
         if "third" in block.words:
             await_backup(machines[0])
@@ -140,7 +144,8 @@ def check_monitoring(machines):
     for machine in machines:
         machine.await_query('count(up{job="tidings"} == 1) == 3')
         machine.await_query('count(tidings_backup_state{state="current"} == 1) == 3')
-    log("each Prometheus scrapes three brokers, and the backup is current after the rehearsal")
+        machine.output_of("systemctl is-active tidings-backup tidings-verify.timer && systemctl start tidings-verify")
+    log("each Prometheus scrapes three brokers, and the backup is current and intact after the rehearsal")
 
 
 def replace_first(machines, create):
@@ -150,19 +155,61 @@ def replace_first(machines, create):
     second.sign_in()
     second.output_of("tidings pub orders/44 'while one is lost'")
     second.await_query('ALERTS{alertname="TidingsNodeDown"}')
-    second.await_query('ALERTS{alertname="TidingsBackupBehind"}')
-    second.output_of("systemctl enable --now tidings-backup")
-    second.await_query('absent(ALERTS{alertname="TidingsBackupBehind"})')
-    log("without the first machine, publishing works, Prometheus notices the loss, and the backup moves")
+    await_backup(second)
+    assert not second.query('ALERTS{alertname="TidingsBackupBehind"}')
+    assert second.output_of("tidings status | grep backup") == "  backup: current, in s3://backups/production\n"
+    log("without the first machine, publishing works, Prometheus notices the loss, and a spare continues the backup")
 
     new = create(1)
     second.output_of(f"scp -qpr ~/production {new.address}:")
-    new.follow("each")
+    new.follow("each", "spare")
     second.output_of("tidings status --wait 5m")
     new.sign_in()
     read = f"tidings sub 'orders/#' --since earliest -n 3 --url http://{new.address}:8080"
     assert new.output_of(read).splitlines() == ["two coffees", "one tea", "while one is lost"]
     log("a new machine takes its place")
+    machines[0] = new
+
+
+def renew_certificate(machines):
+    def served(machine):
+        connect = f"openssl s_client -connect {machine.address}:443 </dev/null 2>/dev/null"
+        return machine.output_of(f"for each in 1 2 3; do {connect} | openssl x509 -noout -serial; done | sort -u")
+
+    first = machines[0]
+    old = served(first)
+    first.follow("renew")
+    new = first.output_of("openssl x509 -noout -serial -in authority/node.pem")
+    assert new != old
+    for machine in machines:
+        machine.follow("renewed")
+    until(lambda: all(served(machine) == new for machine in machines), 120, "the brokers to load the certificate")
+    first.output_of("tidings status")
+    log("all brokers serve the renewed certificate")
+
+
+def restore_all(machines, create):
+    await_backup(machines[0])
+    machines[0].output_of(f"tar -cf {machines[0].folder}/saved.tar -C ~ production")
+    saved = machines[0].folder / "saved.tar"
+    for machine in machines:
+        machine.destroy()
+    machines = [create(number) for number in (1, 2, 3)]
+    for machine in machines:
+        machine.output_of(f"tar -xf {shutil.copy(saved, machine.folder)} -C ~")
+        machine.follow("each")
+
+    first = machines[0]
+    look, init = [command for command, _ in first.block_with("tidings init").steps()[:2]]
+    assert "the cluster 'production'" in first.output_of(look)
+    first.output_of(f"! {{ {init}; }} && test ! -e /var/lib/tidings/init")
+    first.follow("restore")
+    first.run_console(first.block_with("backup(: current"))
+    for machine in machines:
+        machine.follow("spare")
+    orders = first.output_of("tidings sub 'orders/#' --since earliest -n 3 2>/dev/null")
+    assert orders.splitlines() == ["two coffees", "one tea", "while one is lost"]
+    log("after the loss of all machines, the page creates no empty cluster, and restores the backup")
 
 
 def main():
@@ -179,6 +226,8 @@ def main():
             check_clients(machines[0])
             check_monitoring(machines)
             replace_first(machines, lambda number: Machine(number, package, store))
+            renew_certificate(machines)
+            restore_all(machines, lambda number: Machine(number, package, store))
 
 
 if __name__ == "__main__":

@@ -424,7 +424,8 @@ class Drill:
         log(f"the cluster holds {self.options.megabytes} MB")
         with Backup(self.store, self.lost_edge) as backup:
             backup.await_present()
-            self.store.assert_refuses("is writing to", "backup", "--continuous", "--url", self.lost_edge.url, PLACE)
+            with Backup(self.store, self.lost_edge) as spare:
+                until(lambda: "seconds NaN" in (fetch(f"http://{spare.address}/metrics") or ""), PATIENCE, "a spare")
             self.measure_idle_writes()
             connected = subscribe_on_all_transports(self.surviving_edge, self.folder / "connected")
             away = subscribe_on_all_transports(self.lost_edge, self.folder / "away")

@@ -297,7 +297,7 @@ groups:
           runbook_url: '{{ or $externalLabels.tidings_docs "docs" }}/guides/postgresql.md#monitor-and-operate-the-outbox'
 
       - alert: TidingsBackupBehind
-        # The nodes know of a backup that has ever worked. A node that is cut off has old news, so all must agree.
+        # The nodes know of a backup whose command has ever reached them, also with an error. A node that is cut off has old news, so all must agree.
         # If Prometheus scrapes the command too, the last two lines find a backup that has never started.
         expr: >-
           (max by (job) (tidings_backup_state{state="behind"}) == 1 unless max by (job) (tidings_backup_state{state="current"}) == 1)
@@ -306,8 +306,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "The continuous backup of {{ $labels.job }} is behind or not running: see its log, and start it or repair its store"
-          description: A disaster would now lose everything since the backup stopped. Its log names the cause, such as a full store or wrong credentials. If you have removed the backup on purpose, run `tidings backup --end`.
+          summary: "The continuous backup of {{ $labels.job }} is behind or not running: see why with `tidings status`, and start it or repair its store"
+          description: A disaster would now lose everything since the backup stopped. The status or the log of the command names the cause, such as a full store or wrong credentials. If you have removed the backup on purpose, run `tidings backup --end`.
           runbook_url: '{{ or $externalLabels.tidings_docs "docs" }}/operate/backup.md#if-the-backup-is-behind'
 
       - alert: TidingsBackupHole
@@ -333,7 +333,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}: enlarge it, reduce the setting `retention`, or find the busiest topics"
-          description: The estimate assumes that the disk keeps filling as in the last hour. It does not know when retention will begin to release space.
+          description: The retention will not free space in time, or another program keeps writing to the disk. A single large write does not count.
           runbook_url: '{{ or $externalLabels.tidings_docs "docs" }}/operate/operations.md#a-full-disk'
 
       - alert: TidingsCertificateExpires

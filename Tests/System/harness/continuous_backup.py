@@ -3,6 +3,7 @@
 import contextlib
 import datetime
 import json
+import math
 import os
 import re
 import subprocess
@@ -59,6 +60,9 @@ class Backup(contextlib.AbstractContextManager):
         self.metric("lag_seconds")
         called = time.monotonic()
         until(lambda: time.monotonic() - self.metric("lag_seconds") > called, 60, "the backup to catch up")
+
+    def await_spare(self):
+        until(lambda: math.isnan(self.metric("lag_seconds")), 60, "the command to wait as a spare")
 
     def kill(self):
         self.process.kill()

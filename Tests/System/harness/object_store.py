@@ -23,7 +23,7 @@ class Store(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), StoreRequest)
         self.objects, self.lock, self.ended = {}, threading.Lock(), threading.Event()
         self.before = self.after = lambda method, path: False
-        self.is_full, self.has_conditions = False, True
+        self.is_full, self.has_conditions, self.ignores_conditions = False, True, False
         # For each key ID, its session token and when it expires.
         self.keys = {"id": (None, math.inf)}
         self.variables = {
@@ -76,7 +76,7 @@ class StoreRequest(http.server.BaseHTTPRequestHandler):
         if self.command == "PUT":
             if self.server.is_full:
                 return error(403, "QuotaExceeded")
-            if self.headers["If-None-Match"] and self.path in objects:
+            if self.headers["If-None-Match"] and self.path in objects and not self.server.ignores_conditions:
                 return error(412, "PreconditionFailed")
             objects[self.path] = body
             return 200, b""

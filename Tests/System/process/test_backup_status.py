@@ -76,7 +76,15 @@ def test_bad_reports_change_nothing(tmp_path):
     with GuardedNode(tmp_path) as node:
         assert report(node, bearer("ann", status=True, server=True), lag=0)[0] == 403
         assert report(node, keeper, lag=0, cluster="0123456789ab")[0] == 409
-        for values in ({"lag": -1}, {"place": ""}, {"place": "a\nb"}, {"place": "s3://key:secret@bucket/a"}):
+        for values in (
+            {"lag": -1},
+            {"place": ""},
+            {"place": "a\nb"},
+            {"place": "s3://key:secret@bucket/a"},
+            {"error": "a\nb"},
+            {"error": "x" * 1025},
+            {"cluster": "x"},
+        ):
             assert report(node, keeper, **values)[0] == 400, values
         assert status(node, ADMIN)["state"] == "none"
         assert report(node, keeper, lag=0)[1]["state"] == "current"
@@ -103,6 +111,43 @@ def test_a_second_place_is_told_of_the_first_and_still_gets_its_backup(tmp_path)
             )
             assert status(node)["place"] == f"{tmp_path}/first"
             succeed("backup", "--verify", tmp_path / "second")
+
+
+def test_a_backup_that_has_never_worked_shows_its_error_until_a_good_one_runs(store, tmp_path):
+    with Node() as node, Backup(PLACE, node, **store.variables | {"AWS_ACCESS_KEY_ID": "mistyped"}):
+        assert "InvalidAccessKeyId" in await_state(node, "behind")["error"]
+        assert re.search("backup error: .*InvalidAccessKeyId", run("status", "--url", node.url).stdout)
+        assert node.metric('tidings_backup_state{state="behind"}') == 1
+        with Backup(tmp_path, node):
+            assert await_state(node, "current").items() >= {"place": str(tmp_path), "error": None}.items()
+
+
+def test_a_command_that_exits_at_once_leaves_its_error():
+    with Node() as node:
+        assert run("backup", "--continuous", "https://bucket/live", "--url", node.url).returncode == 2
+        assert "not the address of a bucket" in await_state(node, "behind")["error"]
+
+
+def test_a_refused_rehearsal_stays_refused_until_it_is_forced(store, tmp_path):
+    def start(node):
+        return run("backup", "--continuous", PLACE, "--url", node.url, **store.variables)
+
+    with Node() as production, Backup(PLACE, production, **store.variables) as backup:
+        await_state(production, "current")
+        succeed("restore", "--replace", "--force", "--data", tmp_path / "data", PLACE, **store.variables)
+        with Node(data=str(tmp_path / "data")) as rehearsal:
+            assert start(rehearsal).returncode == 1
+            backup.kill()
+            owner = store.objects["/bucket/live/owner"]
+            succeed("backup", "--end", "--url", rehearsal.url)
+            rehearsal.kill()
+            assert start(rehearsal.start()).returncode == 1 and store.objects["/bucket/live/owner"] == owner
+
+            shown = run("status", "--url", rehearsal.url).stdout
+            force = re.search(r"'tidings (backup --force .*)'", shown)[1].split()
+            succeed(*force, "--url", rehearsal.url, **store.variables)
+            with Backup(PLACE, rehearsal, **store.variables):
+                assert await_state(rehearsal, "current")["error"] is None
 
 
 def test_a_successor_is_current_with_its_own_backup_and_a_copy_has_none(tmp_path):
@@ -166,6 +211,7 @@ def test_a_place_that_was_taken_by_mistake_is_given_back(store, tmp_path):
         production.publish("orders", "later")
         with Backup(PLACE, production, **store.variables) as again:
             until(lambda: "a base of" in again.output(), 30, "a new base")
+            until(lambda: status(production)["lastHole"], 30, "the status to name the hole")
     assert orders(PLACE, tmp_path / "afterwards", **store.variables) == ["real", "later"]
 
 

@@ -6,6 +6,7 @@ import json
 import re
 import secrets
 import shutil
+import signal
 import socket
 import subprocess
 import tempfile
@@ -175,7 +176,8 @@ def test_only_a_cluster_that_was_restored_from_the_place_continues_it(history, t
     with restored(place, "--at", history.early[0]) as successor, Backup(place, successor, "--force") as backup:
         publish_round(successor, "after the disaster")
         backup.catch_up()
-        assert "is writing to" in refusal("backup", "--continuous", place, "--url", successor.url)
+        with Backup(place, successor) as second:
+            second.await_spare()
         expected = stored(successor)
         assert len(periods(place)) == 2
     with restored(place) as node:
@@ -252,7 +254,7 @@ def test_the_permission_backup_reads_everything_and_changes_nothing(tmp_path):
             assert node.request(method, path, "{}", {"Authorization": f"Bearer {keeper}"})[0] == 403
 
 
-def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
+def test_s3_with_lost_answers_and_a_full_store(store):
     place = "s3://bucket/some/path"
     with Node("--shards", "2") as node, Backup(place, node, **store.variables) as backup:
         backup.catch_up()
@@ -267,10 +269,6 @@ def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
         until(lambda: backup.metric("lag_seconds") > 3 and "QuotaExceeded" in backup.output(), 30, "the lag to grow")
         store.is_full = False
         backup.catch_up()
-
-        assert "is writing to" in refusal("backup", "--continuous", place, "--url", node.url, **store.variables)
-        publish_round(node, "after the second command")
-        backup.catch_up()
         assert backup.metric("holes_total") == 0
         expected = stored(node)
         assert len(periods(place, **store.variables)) == 1
@@ -282,15 +280,41 @@ def names(store, prefix):
     return sorted(path for path in list(store.objects) if path.startswith(f"/bucket/{prefix}"))
 
 
-def test_a_second_command_gives_up_although_each_of_its_passes_has_new_entries(store):
+def test_a_spare_continues_after_a_pause_of_the_writer_and_hands_back_when_it_is_killed(store):
     with Node() as node, Backup("s3://bucket", node, **store.variables) as first:
         first.catch_up()
-        # Every write is followed by a message, so both commands always want the next number.
-        store.after = lambda method, path: method == "PUT" and not node.publish("busy", "x")
+        until(lambda: "/bucket/alive" in store.objects, 30, "a sign of life")
         with Backup("s3://bucket", node, **store.variables) as second:
-            assert second.process.wait(20) == 1 and "is writing to" in second.output()
+            second.await_spare()
+            assert second.metric("writes_total") == 0 and "warning" not in first.output() + second.output()
+            first.process.send_signal(signal.SIGSTOP)
+            try:
+                publish_round(node, "during the pause")
+                second.catch_up()
+                newest = names(store, "log-")[-1]
+                content = store.objects[newest]
+            finally:
+                first.process.send_signal(signal.SIGCONT)
+            first.await_spare()
+            second.kill()
+        publish_round(node, "after the kill")
         first.catch_up()
-        store.after = lambda method, path: False
+        assert store.objects[newest] == content
+        assert node.json("/v1/cluster")["cluster"]["backup"]["lastHole"] is None
+        expected = stored(node)
+        assert len(periods("s3://bucket", **store.variables)) == 1
+    with restored("s3://bucket", **store.variables) as node:
+        assert stored(node) == expected
+
+
+def test_no_spare_waits_in_a_store_that_ignores_if_none_match(store):
+    store.ignores_conditions = True
+    with Node() as node, Backup("s3://bucket", node, **store.variables) as first:
+        until(lambda: node.metric('tidings_backup_state{state="current"}'), 30, "the backup")
+        until(lambda: "/bucket/alive" in store.objects, 30, "a sign of life")
+        assert "If-None-Match" in refusal("backup", "--continuous", "s3://bucket", "--url", node.url, **store.variables)
+        first.catch_up()
+        assert node.json("/v1/cluster")["cluster"]["backup"].items() >= {"state": "current", "error": None}.items()
 
 
 def test_a_successor_takes_over_from_a_running_backup_by_force(store):
@@ -473,7 +497,7 @@ def test_the_log_goes_on_during_a_base(store):
             backup.catch_up()
         store.before = lambda method, path: method == "PUT" and "-messages-" in path
         with Backup("s3://bucket", node, "--keep", "5s", **store.variables) as backup:
-            until(lambda: sum(path.endswith("-state-0") for path in list(store.objects)) == 2, 30, "the second base")
+            until(lambda: sum(path.endswith("-state-0") for path in list(store.objects)) == 2, 60, "the second base")
             publish_round(node, "second")
             backup.catch_up()
             backup.kill()

@@ -1,6 +1,7 @@
 """A restore begins with what a disaster has left, and says whether it replaces the cluster or makes a copy."""
 
 import json
+import os
 import pathlib
 import shutil
 
@@ -63,6 +64,13 @@ def test_a_successor_has_the_name_of_the_backup_and_can_do_without(backup, tmp_p
     with Node("--cluster-name", "other", data=str(tmp_path)) as node:
         assert "'production'" in node.wait_for_event("cluster-name", "warning")
         assert orders(node) == ["saved"]
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
+def test_root_restores_for_the_owner_of_the_directory(backup, tmp_path):
+    os.chown(tmp_path, 1234, 5678)
+    restore("--replace", "--data", tmp_path, backup)
+    assert {(path.stat().st_uid, path.stat().st_gid) for path in tmp_path.rglob("*")} == {(1234, 5678)}
 
 
 def test_a_copy_starts_only_under_its_own_name(backup, tmp_path):

@@ -24,7 +24,7 @@ metadata:
   labels: {{- include "tidings.labels" $backup | nindent 4 }}
 spec:
   replicas: 1
-  # Only one command may write to a place.
+  # A second command would exit if the store has no conditional writes.
   strategy: {type: Recreate}
   selector:
     matchLabels: {{ $selector }}
