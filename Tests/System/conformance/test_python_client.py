@@ -238,6 +238,12 @@ class SubscribingTests(ClientTest):
             assert self.client.update("updated/count", lambda _: tidings.CLEAR).changed
             until(lambda: len(state) == 0, PATIENCE, "the cleared value")
 
+    def test_start_timeout(self):
+        """Python: plain code cannot cancel a start that waits for its node, so it can set a time limit"""
+        client = self.connect(f"http://127.0.0.1:{free_port()}", retry_for=0)
+        self.assertRaises(TimeoutError, client.state, "lots/+", start_timeout=0.2)
+        self.assertRaises(TimeoutError, client.subscribe, "lots/+", start_timeout=0.2)
+
     def test_slow_reader_of_changes(self):
         """Python: a reader of a state gets only the newest change of a topic, and none of a value that has come and gone"""
         self.client.set("slow/kept", 1)

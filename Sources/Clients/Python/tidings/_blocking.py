@@ -271,6 +271,7 @@ class Client:
         *,
         decode: Callable[[Any], Any] | None = None,
         max_bytes: int = MAX_STATE_BYTES,
+        start_timeout: float | None = None,
         on_complete: Callable[[bool], object] | None = None,
         on_connection_state: OnConnectionState | None = None,
     ) -> State:
@@ -279,7 +280,12 @@ class Client:
         The three functions run on the library's thread, so they must not call this client.
         """
         loading = self._client.state(
-            filter, decode=decode, max_bytes=max_bytes, on_complete=on_complete, on_connection_state=on_connection_state
+            filter,
+            decode=decode,
+            max_bytes=max_bytes,
+            start_timeout=start_timeout,
+            on_complete=on_complete,
+            on_connection_state=on_connection_state,
         )
         return State(block_on(loading))
 
@@ -295,6 +301,7 @@ class Client:
         consumer: str | None = None,
         include_closed: bool = False,
         timeout: float | None = None,
+        start_timeout: float | None = None,
         newest: bool = False,
         deletions: bool = False,
         on_refused: OnRefused | None = None,
@@ -313,6 +320,7 @@ class Client:
                     consumer=consumer,
                     include_closed=include_closed,
                     timeout=timeout,
+                    start_timeout=start_timeout,
                     newest=newest,
                     deletions=deletions,
                     on_refused=on_refused,

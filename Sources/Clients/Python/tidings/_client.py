@@ -184,12 +184,13 @@ class AsyncClient:
         *,
         decode: Callable[[Any], Any] | None = None,
         max_bytes: int = MAX_STATE_BYTES,
+        start_timeout: float | None = None,
         on_complete: Callable[[bool], object] | None = None,
         on_connection_state: OnConnectionState | None = None,
     ) -> AsyncState:
         """Returns a dictionary of the current values under a filter, once it is complete. It keeps itself current until you close it.
 
-        During an outage it waits until it is cancelled, and tells `on_retry` each retry.
+        During an outage it waits, and tells `on_retry` each retry. After `start_timeout` seconds, it raises `TimeoutError`.
         `decode(data)` converts each value. If it raises, only that topic is missing, and is listed in `errors`. With more than
         `max_bytes` of values, the state ends with `TooLargeError`. The two listeners are told each change of `is_complete` and of
         `connection_state`; they must not block.
@@ -198,7 +199,8 @@ class AsyncClient:
         state = AsyncState(
             self._transport, filter, decode, max_bytes, on_complete, Connection(self._transport, on_connection_state)
         )
-        await state._wait_until_loaded()
+        async with asyncio.timeout(start_timeout):
+            await state._wait_until_loaded()
         return state
 
     async def subscribe(
@@ -213,13 +215,14 @@ class AsyncClient:
         consumer: str | None = None,
         include_closed: bool = False,
         timeout: float | None = None,
+        start_timeout: float | None = None,
         newest: bool = False,
         deletions: bool = False,
         on_refused: OnRefused | None = None,
         on_connection_state: OnConnectionState | None = None,
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
-        During an outage it waits until it is cancelled, and tells `on_retry` each retry.
+        During an outage it waits, and tells `on_retry` each retry. After `start_timeout` seconds, it raises `TimeoutError`.
 
         Each subscription has a connection of its own, so put many filters into one subscription.
 
@@ -240,19 +243,20 @@ class AsyncClient:
         """
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
-        return await subscribe(
-            self._transport,
-            as_list(filters),
-            {"cursor": cursor or None, "since": since, "last": last, "retained": retained},
-            added=as_list(added),
-            consumer=consumer,
-            include_closed=include_closed,
-            timeout=timeout,
-            newest=newest,
-            deletions=deletions,
-            on_refused=on_refused,
-            on_connection_state=on_connection_state,
-        )
+        async with asyncio.timeout(start_timeout):
+            return await subscribe(
+                self._transport,
+                as_list(filters),
+                {"cursor": cursor or None, "since": since, "last": last, "retained": retained},
+                added=as_list(added),
+                consumer=consumer,
+                include_closed=include_closed,
+                timeout=timeout,
+                newest=newest,
+                deletions=deletions,
+                on_refused=on_refused,
+                on_connection_state=on_connection_state,
+            )
 
     async def follow(
         self,
