@@ -203,6 +203,20 @@ def test_a_forgotten_name_makes_values_stale_and_only_its_own_filter_gets_it_bac
                 assert list(map(summary, until_live(notices))) == expected
 
 
+@pytest.mark.slow
+def test_an_idle_node_forgets_a_deleted_name_after_a_minute():
+    def resume():
+        with follow(node, "sse", "lots/+", cursor=cursor) as notices:
+            return list(map(summary, until_live(notices)))
+
+    with Node() as node, follow(node, "sse", "lots/+") as keeps_the_cache:
+        until_live(keeps_the_cache)
+        cursor = put(node, "lots/1", "seen")["cursor"]
+        delete(node, "lots/1", None)
+        assert resume() == [("lots/1", "tidings.deleted")]
+        until(lambda: resume() == ["stale"], 120, "the name to be forgotten")
+
+
 def test_other_subscribers_get_no_notice(node):
     put(node, "plain/1", "seen")
     with SSEStream(node.port, "topic=plain/%2B") as stream, follow(node, "sse", "plain/+") as notices:

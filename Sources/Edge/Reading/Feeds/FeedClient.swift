@@ -53,6 +53,8 @@ public struct FeedClient {
   private(set) var lastSharedOffset: Offset
   public internal(set) var upTo: Offset = .zero
   public internal(set) var cache: RecentCache
+  /// When the oldest deletion arrived that may still be in the cache.
+  private var hasNamesSince: Instant?
 
   var filterStates = FilterStates()
   /// The filters that have subscribers.
@@ -258,6 +260,19 @@ public struct FeedClient {
 
   /// Subscribers that resume before this offset ask the shard, which knows what was deleted.
   public mutating func forgetPushes(upTo offset: Offset) { cache.forget(upTo: offset) }
+
+  /// A deleted name must leave the memory within a minute. Readers that come later than this get it from the shard.
+  private static let cachedNameLifetime = TimeSpan.seconds(50)
+
+  /// The cache is about to get a record for which `RecordView.isDeletion` is true.
+  public mutating func noteDeletion(at now: Instant) { hasNamesSince = hasNamesSince ?? now }
+
+  /// Call this once a second. The cache of a quiet feed would otherwise keep the name of a deleted topic for days.
+  public mutating func forgetOldNames(at now: Instant) {
+    guard let since = hasNamesSince, now - since >= Self.cachedNameLifetime else { return }
+    hasNamesSince = nil
+    forgetPushes(upTo: upTo)
+  }
 
   /// Whether the filter names a single topic that is closed, and everything before its end was pushed.
   public func isClosed(_ filter: Filter) -> Bool { catchUp == nil && closedTopics.contains(filter) }

@@ -226,6 +226,7 @@ final class Fanout {
         hasDeletions = true
       }
       guard record.isDeletion else { return feeds[shard.index].advance(to: record.offset) }
+      feeds[shard.index].noteDeletion(at: now)
     }
     let closed = record.flags.contains(.close) ? Filter(Topic(trusting: Bytes(copying: record.topic))) : nil
     if let closed {

@@ -176,6 +176,7 @@ extension ReadingService {
   /// Runs once a second.
   func runMaintenance() {
     sharedReads.removeExpired(at: now)
+    for index in fanout.feeds.indices { fanout.feeds[index].forgetOldNames(at: now) }
     dropUnusedPages()
     resumeSplitWaiters()
     headStarts.beginSecond()
