@@ -10,6 +10,8 @@ import (
 	"encoding/base64"
 	"fmt"
 	"maps"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -65,6 +67,12 @@ type TokenOptions struct {
 // belong to that name. The options may be nil.
 func (s *Signer) Token(user string, options *TokenOptions) (string, error) {
 	o := orZero(options)
+	// An application that signs "users/NAME/#" would let the user "+" read the topics of all users.
+	for _, filter := range slices.Concat(o.Subscribe, o.Publish, o.Manage, o.Stamp) {
+		if strings.ContainsAny(user, "/+#") && strings.Contains(filter, user) {
+			return "", errorf(ErrInvalidRequest, "The user name '%s' contains '/', '+' or '#', so the filter '%s' could match the topics of other users. Use an ID without these characters.", user, filter)
+		}
+	}
 	return s.sign(user, o, cmp.Or(o.ExpiresIn, 10*time.Minute), o.Claims)
 }
 

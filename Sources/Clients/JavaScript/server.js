@@ -95,6 +95,7 @@ export async function createToken(secret, user, options = {}) {
     server,
     admin,
   };
+  checkFilters(nameOf(user), [publish, subscribe, manage, stamp].flat());
   return sign({ jti: (await webCrypto()).randomUUID(), tidings, ...claims });
 }
 
@@ -153,6 +154,15 @@ function nameOf(user) {
   if ((typeof user === "string" && user !== "") || Number.isSafeInteger(user) || typeof user === "bigint")
     return String(user);
   throw new TypeError("The user must be a name or an integer. Check that the user is logged in, and pass their ID.");
+}
+
+/** An application that signs "users/NAME/#" would let the user "+" read the topics of all users. */
+function checkFilters(user, filters) {
+  const widened = /[/+#]/.test(user) && filters.find((filter) => String(filter).includes(user));
+  if (widened)
+    throw new TypeError(
+      `The user name '${user}' contains '/', '+' or '#', so the filter '${widened}' could match the topics of other users. Use an ID without these characters.`,
+    );
 }
 
 async function webCrypto() {

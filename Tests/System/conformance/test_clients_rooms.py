@@ -733,4 +733,10 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             self.fails("InvalidRequestError", "(?i)user", lambda: sign("signGrant", user="", topic="room"))
             self.fails("InvalidRequestError", "(?i)secret", lambda: sign("signToken", secret="\n"))
 
+            for user, permission in (("+", "subscribe"), ("#", "publish"), ("ann/inbox", "manage")):
+                widened = {"user": user, permission: ["lobby", f"users/{user}"]}
+                self.fails("InvalidRequestError", "other users", lambda: sign("signToken", **widened))
+            address = "ann+shop@example.com"
+            self.assertEqual(claims(sign("signToken", user=address, subscribe=["users/7/+"]))["sub"], address)
+
         self.each(check)

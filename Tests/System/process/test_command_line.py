@@ -29,6 +29,15 @@ def run(*arguments, input=None, timeout=30, environment=None):
     return done.returncode, done.stdout, done.stderr
 
 
+def test_a_token_is_refused_if_the_user_name_widens_a_filter(tmp_path):
+    (tmp_path / "secret").write_text("s" * 32)
+    command = ("token", "--secret-file", tmp_path / "secret", "--user")
+    for user, option in (("+", "--subscribe"), ("#", "--publish"), ("ann/inbox", "--manage")):
+        code, out, err = run(*command, user, option, "lobby", option, f"users/{user}")
+        assert (code, out) == (2, "") and "other users" in err
+    assert run(*command, "ann+shop@example.com", "--subscribe", "users/7/+")[0] == 0
+
+
 class UsageTests(unittest.TestCase):
     def test_help(self):
         """Every command has --help, and --version prints the version"""

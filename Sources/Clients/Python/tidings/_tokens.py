@@ -38,6 +38,9 @@ def create_token(
     also allows writing runs, closing and deleting topics, and removing messages. On the topics of `stamp`, the user's messages have its name
     as their `sender`. `server` frees your application from the limits of users, and `admin` controls the cluster: give neither to a browser.
     """
+    _check_filters(
+        name_of(user), [each for filters in (publish, subscribe, manage, stamp) for each in as_list(filters)]
+    )
     optional = {"manage": as_list(manage), "stamp": as_list(stamp), "server": server, "admin": admin}
     permissions = {"publish": as_list(publish), "subscribe": as_list(subscribe)} | {
         name: value for name, value in optional.items() if value
@@ -72,6 +75,15 @@ def _sign(secret: str | bytes, user: str | int, expires_in: float, claims: Mappi
     name_of(payload["sub"])  # Without it, each token of a server would have other keys, consumers and groups.
     signed = _encode(b'{"alg":"HS256","typ":"JWT"}') + "." + _encode(json.dumps(payload).encode())
     return signed + "." + _encode(hmac.digest(key, signed.encode(), "sha256"))
+
+
+def _check_filters(user: str, filters: Sequence[str]) -> None:
+    """An application that signs "users/NAME/#" would let the user "+" read the topics of all users."""
+    if re.search("[/+#]", user) and (widened := [each for each in filters if user in each]):
+        raise ValueError(
+            f"The user name '{user}' contains '/', '+' or '#', so the filter '{widened[0]}' could match the topics of other users. "
+            "Use an ID without these characters."
+        )
 
 
 def name_of(user: str | int | None) -> str:

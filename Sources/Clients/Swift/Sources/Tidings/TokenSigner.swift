@@ -40,6 +40,15 @@ public struct TokenSigner: Sendable, CustomReflectable {
     for user: String, subscribe: [String] = [], publish: [String] = [], manage: [String] = [], stamp: [String] = [],
     isServer: Bool = false, expiresIn: Duration = .seconds(600), claims: [String: String] = [:]
   ) throws -> String {
+    // An application that signs "users/NAME/#" would let the user "+" read the topics of all users.
+    if user.utf8.contains(where: { "/+#".utf8.contains($0) }) {
+      for filter in subscribe + publish + manage + stamp where Data(filter.utf8).range(of: Data(user.utf8)) != nil {
+        throw TidingsError(
+          .invalidRequest,
+          "The user name '\(user)' contains '/', '+' or '#', so the filter '\(filter)' could match the topics of other "
+            + "users. Use an ID without these characters.")
+      }
+    }
     let lists = ["subscribe": subscribe, "publish": publish, "manage": manage, "stamp": stamp]
     var permissions: [String: Any] = lists.filter { !$0.value.isEmpty }
     if isServer { permissions["server"] = true }

@@ -118,6 +118,7 @@ public final class TokenSigner {
     }
 
     private TokenBuilder allow(String action, String... filters) {
+      for (String filter : filters) checkFilter(user, filter);
       if (!permissions.has(action)) permissions.add(action, new JsonArray());
       permissions.getAsJsonArray(action).addAll(Fields.array(Arrays.asList(filters)));
       return this;
@@ -160,6 +161,13 @@ public final class TokenSigner {
     if (user != null && !user.isEmpty()) return user;
     throw new IllegalArgumentException(
         "The user is missing. Pass the ID of the user who is logged in, or a name such as 'backend' for a server.");
+  }
+
+  /** An application that signs "users/NAME/#" would let the user "+" read the topics of all users. */
+  private static void checkFilter(String user, String filter) {
+    if (!user.matches("(?s).*[/+#].*") || !filter.contains(user)) return;
+    throw new IllegalArgumentException("The user name '" + user + "' contains '/', '+' or '#', so the filter '" + filter
+        + "' could match the topics of other users. Use an ID without these characters.");
   }
 
   private String sign(JsonObject claims, String user, Duration lifetime, JsonObject permissions) {
