@@ -44,6 +44,7 @@ def failure(name, needs, options=""):
 
 
 SCRIPTS = [
+    script("requests", "check_requests.py 300 --seed {seed}"),
     script("oracle", "check_oracle.py 2 --seed {seed}"),
     script("postgres", "check_postgres.py 1 --seed {seed}"),
     script("rules", "check_rules.py 60 60 --seed {seed}"),

@@ -150,7 +150,7 @@ CHECKS = {
         "Tests/Checks/threads/run --minutes=20 Tests/System",
         SYSTEM,
     ),
-    "fuzz": Step("fuzzes the decoders, and a node", 'Tests/Checks/fuzz/run --jobs "$(nproc)" --seconds 120'),
+    "fuzz": Step("fuzzes the decoders", 'Tests/Checks/fuzz/run --jobs "$(nproc)" --seconds 120'),
     "bounds": Step("plants off-by-one errors in parsers, which a release must stop", "Tests/Checks/bounds/run"),
     "bugs": Step("plants the known bugs, which the simulator must find", "Tests/Checks/bugs/run", Needs("patch rsync")),
     "coverage": Step("reports which lines the short run executes", "Tests/Checks/power/coverage", SYSTEM),
