@@ -172,8 +172,9 @@ class Values:
     def text(self, name, kind, schema):
         if name in SIGNED:
             return self.credential(name)
+        is_related = "group" in self.record or kind == "Filter"
         for key in (kind, name):
-            if isinstance(known := self.record.get(key), str) and self.chance(0.8 if "group" in self.record else 0.5):
+            if isinstance(known := self.record.get(key), str) and self.chance(0.85 if is_related else 0.5):
                 return known
         if kind in ("Topic", "Filter") or name in ("topic", "topics"):
             if self.chance(0.1):
