@@ -317,6 +317,15 @@ class ReactTests(BrowserTestCase):
         page.run("gap({ reason: 'deleted' })")
         page.until("lines() === 'z' && !seen.history.hasOlder")
 
+        # The first deletion is older than what the list has loaded. The second one empties the list.
+        page.until("held.length === 2")
+        page.run("pass()")
+        assert page.evaluate("lines()") == "z"
+        assert self.node.request("DELETE", "/v1/streams/gap", None, headers)[0] == 204
+        page.until("held.length === 1")
+        page.run("pass()")
+        page.until("lines() === ''")
+
     def test_history(self):
         """JavaScript: on a cluster, a page scrolls back through 500 messages while new ones arrive, and keeps its connection"""
         (self.project / "cluster-rules").write_text("anyone status\n")

@@ -113,7 +113,7 @@ class ClientTests(JavaScriptTestCase):
         self.expect("got", ["a", "b", "b"])
 
     def test_state_beside_quiet_subscription(self):
-        """JavaScript: a deletion makes a state load once more, although a quiet subscription is behind on the same stream"""
+        """JavaScript: a notice of stale values makes a state load once more, although a quiet subscription is behind on the same stream"""
         node = self.enterContext(Node())
         for name in "ab":
             node.request("PUT", f"/v1/topics/lots/{name}", name)
@@ -122,7 +122,15 @@ class ClientTests(JavaScriptTestCase):
         self.each(
             "await client.state('lots/+', ({ isComplete, values }) => got.push(`${isComplete} ${values.size}`)).whenComplete()"
         )
-        self.assertEqual(node.request("DELETE", "/v1/streams/lots/a")[0], 204)
+        # The clients must be away while a value is replaced by one that expires unread.
+        self.js.process.send_signal(signal.SIGSTOP)
+        try:
+            node.kill()
+            node.start()
+            node.publish("lots/a", "brief", {"Tidings-TTL": "1ms"}, method="PUT")
+            until(lambda: node.get("/v1/topics/lots/a")[0] == 404)
+        finally:
+            self.js.process.send_signal(signal.SIGCONT)
         self.expect("got.at(-1)", "true 1")
         # This value arrives on the stream that the reload has opened.
         node.request("PUT", "/v1/topics/lots/c", "c")
