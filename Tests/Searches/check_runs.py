@@ -24,22 +24,6 @@ LEASE = 20
 PAUSE = 80  # seconds; more than all timeouts of the proxies for ordinary requests
 
 
-class Traefik(proxies.Proxy):
-    file = "traefik.yaml"
-
-    def command(self):
-        # The file begins with the static configuration, as a comment.
-        text = "\n".join(line[6:] for line in self.path.read_text().splitlines() if line.startswith("#     "))
-        for shown, put in {
-            ":80": self.address,
-            ":1883": f"127.0.0.1:{self.mqtt}",
-            "/etc/traefik/tidings.yaml": str(self.path),
-        }.items():
-            text = text.replace(shown, put)
-        (self.folder / "static.yaml").write_text(text)
-        return ["traefik", f"--configFile={self.folder}/static.yaml"]
-
-
 def check_proxy(kind, cluster):
     proxy = kind(cluster.edges[:2])
     try:
@@ -80,7 +64,8 @@ def main():
             pool.submit(check_ending, cluster, "command", command.kill),
         ]
         checks += [
-            pool.submit(check_proxy, kind, cluster) for kind in (proxies.Nginx, proxies.HAProxy, proxies.Caddy, Traefik)
+            pool.submit(check_proxy, kind, cluster)
+            for kind in (proxies.Nginx, proxies.HAProxy, proxies.Caddy, proxies.Traefik)
         ]
         for check in checks:
             print(check.result(), flush=True)

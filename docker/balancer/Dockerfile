@@ -2,7 +2,7 @@
 ARG BASE=debian:bookworm-slim
 FROM ${BASE}
 RUN apt-get update && apt-get install -y --no-install-recommends haproxy openssl && rm -rf /var/lib/apt/lists/*
-COPY haproxy.cfg new-edges.lua start /etc/haproxy/
+COPY haproxy.cfg new-edges.lua lost-edges.lua start /etc/haproxy/
 # A fixed number, because the certificate belongs to this user.
 USER 7401:7401
 EXPOSE 8080 1883 6379

@@ -1,6 +1,7 @@
 """Separate disks and networks for a scenario. They are in namespaces, so they disappear when the scenario's processes end."""
 
 import collections
+import contextlib
 import ctypes
 import fcntl
 import multiprocessing
@@ -86,6 +87,20 @@ class Network:
 
     def heal(self):
         run("nft", "flush chain inet cuts forward")
+
+    @contextlib.contextmanager
+    def without(self, node):
+        """The node's machine drops all packets, also those of clients. Unlike a killed process, it sends no reset."""
+        nft = ("ip", "netns", "exec", f"tidings-{self.numbers[node]}", "nft")
+        chains = (
+            f"add chain ip gone {hook} {{ type filter hook {hook} priority 0; policy drop; }}"
+            for hook in ("input", "output")
+        )
+        run(*nft, "; ".join(["add table ip gone", *chains]))
+        try:
+            yield
+        finally:
+            run(*nft, "delete table ip gone")
 
     def move_away(self, far, seconds):
         """Delays each packet between one node and the others. Not every kernel has netem, so a process holds them."""

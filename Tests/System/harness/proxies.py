@@ -1,14 +1,17 @@
-"""Runs the proxies of docs/proxies with the files in that folder. Only addresses and paths are replaced."""
+"""Runs the proxies that Tidings ships or prints, with their own files. Only addresses and paths are replaced."""
 
+import http.client
 import os
 import pathlib
 import re
 import shutil
 import signal
+import ssl
 import subprocess
 import tempfile
 
 from .certificates import write_self_signed
+from .documents import blocks
 from .node import ROOT, Node, free_port, until
 
 FILES = ROOT / "docs" / "proxies"
@@ -21,19 +24,21 @@ class Proxy:
     request, get, json, publish = Node.request, Node.get, Node.json, Node.publish
     file = ""
     has_mqtt_over_tcp = True  # Whether the proxy forwards MQTT over TCP.
+    has_redis = False
+    is_encrypted = False  # Whether `port` and `mqtt` need TLS.
     ready_path = "/readyz"  # Path that returns 200 when the proxy is ready.
 
     def __init__(self, nodes):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-proxy-"))
-        self.port, self.tls, self.mqtt, self.mqtts = (free_port() for _ in range(4))
+        self.port, self.tls, self.mqtt, self.mqtts, self.redis = (free_port() for _ in range(5))
         self.certificate = self.folder / "tidings.crt"
         self.key = self.folder / "tidings.key"
         pem = self.folder / "tidings.pem"
         write_self_signed(self.certificate, self.key)
         pem.write_bytes(self.certificate.read_bytes() + self.key.read_bytes())
-        text = (FILES / self.file).read_text()
+        text = self.shipped_text()
         behind = {
-            f"10.0.0.1{number}:{port}": f"127.0.0.1:{other}"
+            f"10.0.0.1{number}:{port}": f"{node.host}:{other}"
             for number, node in enumerate(nodes, 1)
             for port, other in ((8080, node.port), (1883, node.mqtt))
         }
@@ -47,19 +52,22 @@ class Proxy:
         self.log_path = self.folder / "log"
         self.process = None
 
+    def shipped_text(self):
+        return (FILES / self.file).read_text()
+
     def changes(self, nodes):
         return {}
 
     def shorten_timeouts(self, seconds):
-        """Shortens the timeouts that would end a pause in a request body, also the default of nginx. Call it before the start."""
-        text = re.sub(r"(timeout (?:client|server)) 75s", rf"\1 {seconds}s", self.path.read_text())
-        self.path.write_text(text.replace("http {", f"http {{ client_body_timeout {seconds}s;"))
+        """Shortens the timeouts that must not end a pause in a request body, or a quiet MQTT connection. Call it before the start."""
+        text = re.sub(r"(timeout (?:client|server|tunnel)) 75s", rf"\1 {seconds}s", self.path.read_text())
+        self.path.write_text(text.replace("\nhttp {", f"\nhttp {{ client_body_timeout {seconds}s;"))
         return self
 
     def send_proxy_protocol(self):
         """Turns on the line that the file has for it. Call it before the start."""
         self.path.write_text(
-            re.sub(r"# (proxy_protocol on;|default-server send-proxy-v2)", r"\1", self.path.read_text())
+            re.sub(r"# (proxy_protocol on;|default-server send-proxy-v2|proxyProtocol:)", r"\1", self.path.read_text())
         )
         return self
 
@@ -67,7 +75,11 @@ class Proxy:
     def address(self):
         return f"{self.host}:{self.port}"
 
-    def start(self):
+    @property
+    def url(self):
+        return f"{'https' if self.is_encrypted else 'http'}://{self.address}"
+
+    def start(self, is_ready=lambda status: status == 200):
         environment = {
             **os.environ,
             "HOME": str(self.folder),
@@ -89,17 +101,20 @@ class Proxy:
                 f"{self.file}: exited with code {self.process.returncode}:\n{self.log()}"
             )
             try:
-                return self.get(self.ready_path, timeout=2)[0] == 200
+                return is_ready(self.get(self.ready_path, timeout=10)[0])
             except OSError:
                 return False
 
-        until(ready, 15, f"the proxy with {self.file}")
+        until(ready, 60, f"the proxy with {self.file}")
         return self
 
-    def stop(self):
+    def kill(self):
         if self.process and self.process.poll() is None:
             os.killpg(self.process.pid, signal.SIGKILL)
             self.process.wait()
+
+    def stop(self):
+        self.kill()
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def log(self):
@@ -193,6 +208,82 @@ class HAProxy(Proxy):
         return ["/usr/sbin/haproxy", "-db", "-f", self.path]
 
 
+class HAProxyBelowPath(HAProxy):
+    """With the lines of the manual that serve Tidings at /realtime."""
+
+    ready_path = "/realtime/readyz"
+
+    def shipped_text(self):
+        [block] = [each for each in blocks(ROOT / "docs/operate/proxies.md") if "/realtime" in "".join(each.lines)]
+        lines = "\n".join([*block.lines, "  use_backend mqtt_sockets"])
+        website = "backend website\n  http-request return status 404\n"
+        return super().shipped_text().replace("  use_backend mqtt_sockets", lines) + website
+
+
+class ComposeBalancer(HAProxy):
+    """The edges are listed in place of their name in Docker's DNS. They need `--proxy-protocol mqtt,redis`."""
+
+    has_redis = True
+
+    def shipped_text(self):
+        return (ROOT / "docker/balancer/haproxy.cfg").read_text()
+
+    def changes(self, nodes):
+        def servers(port, options):
+            return "\n  ".join(
+                f"server {number} {node.host}:{getattr(node, port)} port {node.port} init-addr libc{options}"
+                for number, node in enumerate(nodes, 1)
+            )
+
+        return {
+            "/etc/haproxy": str(ROOT / "docker/balancer"),
+            "fd-hard-limit 200000": "fd-hard-limit 4096",
+            "127.0.0.1:9999": f"127.0.0.1:{free_port()}",
+            "bind :8404": f"bind 127.0.0.1:{free_port()}",
+            "bind :8080": f"bind 127.0.0.1:{self.port}",
+            "dst_port 8080": f"dst_port {self.port}",
+            "bind :1883": f"bind 127.0.0.1:{self.mqtt}",
+            "bind :6379": f"bind 127.0.0.1:{self.redis}",
+            "server-template edge- 64 edge:8080 weight 0": servers("port", " weight 0"),
+            "server-template edge- 64 edge:8080": servers("port", ""),
+            "server-template edge- 64 edge:1883 send-proxy-v2": servers("mqtt", " send-proxy-v2"),
+            "server-template edge- 64 edge:6379 send-proxy-v2": servers("redis", " send-proxy-v2"),
+        }
+
+
+class ProductionBalancer(HAProxy):
+    """That of docs/install/production.md. The nodes end TLS, and need `--proxy-protocol https,mqtts`. The third is down."""
+
+    is_encrypted = True
+
+    def shipped_text(self):
+        [block] = [each for each in blocks(ROOT / "docs/install/production.md") if self.file in each.words]
+        return "\n".join(block.lines) + "\n"
+
+    def changes(self, nodes):
+        changes = {
+            "  user haproxy\n  group haproxy\n": "",
+            "bind :443": f"bind 127.0.0.1:{self.port}",
+            "bind :8883": f"bind 127.0.0.1:{self.mqtt}",
+            "10.0.0.3:": "127.0.0.3:",
+        }
+        for number, node in enumerate(nodes, 1):
+            changes[f"10.0.0.{number}:8443"] = f"{node.host}:{node.https} port {node.port}"
+            changes[f"10.0.0.{number}:8884"] = f"{node.host}:{node.mqtts} port {node.port}"
+        return changes
+
+    def get(self, path, headers=None, timeout=10):
+        connection = http.client.HTTPSConnection(
+            self.address, timeout=timeout, context=ssl._create_unverified_context()
+        )
+        try:
+            connection.request("GET", path, headers=headers or {})
+            response = connection.getresponse()
+            return response.status, response.headers, response.read()
+        finally:
+            connection.close()
+
+
 class Caddy(Proxy):
     file = "Caddyfile"
     has_mqtt_over_tcp = False
@@ -202,3 +293,39 @@ class Caddy(Proxy):
 
     def command(self):
         return ["/usr/bin/caddy", "run", "--config", self.path, "--adapter", "caddyfile"]
+
+
+class Traefik(Proxy):
+    """Debian lacks Traefik, so only Tests/Searches uses it."""
+
+    file = "traefik.yaml"
+
+    def command(self):
+        # The file begins with the static configuration, as a comment.
+        text = "\n".join(line[6:] for line in self.path.read_text().splitlines() if line.startswith("#     "))
+        for shown, put in {
+            ":80": self.address,
+            ":1883": f"127.0.0.1:{self.mqtt}",
+            "/etc/traefik/tidings.yaml": str(self.path),
+        }.items():
+            text = text.replace(shown, put)
+        (self.folder / "static.yaml").write_text(text)
+        return ["traefik", f"--configFile={self.folder}/static.yaml"]
+
+
+ALL = [ComposeBalancer, ProductionBalancer, HAProxy, Nginx, Caddy, Traefik]
+
+
+def serve_all_protocols(node, certificate, key):
+    """Gives a node the listeners that the proxies need. Call it before the start."""
+    node.mqtt, node.redis, node.https, node.mqtts = (free_port() for _ in range(4))
+    for option, port in (
+        ("--mqtt", node.mqtt),
+        ("--redis", node.redis),
+        ("--https", node.https),
+        ("--mqtts", node.mqtts),
+    ):
+        node.options += (option, f"{node.host}:{port}")
+    node.options += ("--certificate", str(certificate), "--key", str(key), "--proxy-protocol", "mqtt,redis,https,mqtts")
+    # The proxies have an address in the node's own network.
+    node.options += ("--trusted-proxies", node.host.rpartition(".")[0] + ".1")

@@ -57,6 +57,7 @@ SCRIPTS = [
     failure("edge-cut-off", NETWORK),
     failure("status-during-cut", NETWORK),
     failure("distant-edge", NETWORK),
+    failure("behind-proxies", dataclasses.replace(NETWORK, tools="traefik")),
     failure("edge-bursts", SYSTEM),
     failure("leader-killed", SYSTEM),
 ]
