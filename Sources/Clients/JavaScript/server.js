@@ -772,7 +772,7 @@ class StandIn {
 
   /** `name` tells the requests with one path apart. Without a `body`, the thread stops repeating the request. */
   request(path, name, body, interval, duration = LONGEST_BLOCK) {
-    const url = new URL(path, this.client.base).href;
+    const url = `${this.client.base}/${path}`;
     if (!body) return { url, name };
     if (Date.now() - this.#loadedAt > STAND_IN_TOKEN_AGE) this.loadToken().catch((error) => this.client.warn(error));
     const headers = {

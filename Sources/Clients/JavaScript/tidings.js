@@ -641,14 +641,14 @@ function checkPlatform() {
   throw new TidingsError(`This platform lacks ${missing.join(" and ")}. Load a polyfill before tidings.js.`);
 }
 
-function originOf(url) {
+function baseOf(url) {
   const text = url === globalThis.location?.href ? globalThis.location?.origin : url;
-  const [, origin, port] =
-    /^(https?:\/\/(?:\[[\da-f:.]+\]|[^\s/\\?#@:[\]]+)(?::(\d+))?)(?:[/?#]|$)/i.exec(String(text).trim()) ?? [];
-  if (origin && Number(port ?? 0) <= 65_535) return origin.toLowerCase();
+  const [, origin, port, path = ""] =
+    /^(https?:\/\/(?:\[[\da-f:.]+\]|[^\s/\\?#@:[\]]+)(?::(\d+))?)(\/[^\s\\?#]*)?$/i.exec(String(text).trim()) ?? [];
+  if (origin && Number(port ?? 0) <= 65_535) return origin.toLowerCase() + path.replace(/\/+$/, "");
   throw new AddressError({
     detail:
-      "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'.",
+      "The address is not valid. Write it like http://127.0.0.1:8080, without a query, and pass credentials in the option 'token'.",
   });
 }
 
@@ -726,7 +726,7 @@ class HTTP {
   }
 
   async openEventStream(filters, parameters, { signal, catchesUp }) {
-    const accept = catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
+    const accept = `${eventStreamType}${catchesUp ? "; catch-up=gzip" : ""}, application/problem+json`;
     const response = await this.#requestEvents(filters, parameters, accept, { signal });
     if (response.json?.refused) return { refused: response.json.refused };
     return response.status === 204 ? {} : { body: this.streamOf(response) };
@@ -4722,12 +4722,7 @@ export class Client {
       onWait: (error) => this.#connection.setStatus({ error }),
       topicsInUse: () => this.#registry.filters,
     });
-    const http = new HTTP(
-      [...new Set((addresses.length > 0 ? addresses : [""]).map(originOf))],
-      options,
-      token,
-      grants,
-    );
+    const http = new HTTP([...new Set((addresses.length > 0 ? addresses : [""]).map(baseOf))], options, token, grants);
     this.#registry = new Registry(
       { options, http, token, grants },
       {

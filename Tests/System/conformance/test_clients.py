@@ -19,7 +19,7 @@ import pytest
 
 from harness.access import create_grant, create_token
 from harness.node import BINARY, Node, free_port, until
-from harness import clients_cluster, search
+from harness import clients_cluster, proxies, search
 from harness.clients import PATIENCE, LastBytes, website
 from harness.clients_cluster import RULES, needs, numbers, token
 from harness.splitting import split
@@ -545,9 +545,10 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 "ws://localhost",
                 "http://127.0.0.1:99999",
                 "http://ann:secret@127.0.0.1",
+                "http://127.0.0.1/realtime?token=secret",
             ]:
                 self.assertNotIn("secret", self.fails("AddressError", "http://", lambda: library.connect(url)).message)
-            for url in [*others, f"https://{https}", f"https://{node.address}"]:
+            for url in [*others, f"{node.url}/wrong", f"https://{https}", f"https://{node.address}"]:
                 self.fails(
                     "AddressError", "(?s)127.0.0.1.*Check the address", lambda: library.connect(url).publish("a", "")
                 )
@@ -556,6 +557,42 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                     "(?s)127.0.0.1.*Check the address",
                     lambda: library.connect(url).subscribe("a").take(1),
                 )
+
+        self.each(check)
+
+    def test_path(self):
+        """An address can have a path, with or without a slash at its end"""
+        self.second.mqtt = free_port()
+        proxy = proxies.HAProxyBelowPath([self.second, self.second])
+        self.addCleanup(proxy.stop)
+        proxy.start()
+
+        def check(library):
+            for number, path in enumerate(("/realtime", "/realtime/")):
+                client, topic = library.connect(proxy.url + path), f"{library.topic}//{number}"
+                subscription = client.subscribe(topic)
+                client.publish(topic, "hello")
+                assert subscription.texts(1) == ["hello"]
+
+        self.each(check)
+
+    def test_close_during_handshake(self):
+        """A load balancer without a ready node ends the TLS handshake. That is retried, also before any node has answered"""
+        port = free_port()
+        self.enterContext(Node("--https", f"127.0.0.1:{port}", "--certificate", self.ca_file, "--key", self.ca_key))
+
+        def check(library):
+            library.balancer.ports = []
+            url = library.url.replace("http", "https")
+            client = library.connect(url, caFile=self.ca_file)
+            published = library.send("publish", client=client.name, topic="a", text="later")
+            until(lambda: library.balancer.accepted > 2 or published.done(), PATIENCE, "retries")
+            accepted = library.balancer.accepted
+            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+                taken = pool.submit(lambda: library.connect(url, caFile=self.ca_file).subscribe("a").texts(1))
+                until(lambda: library.balancer.accepted > accepted + 3 or taken.done(), PATIENCE, "more retries")
+                library.balancer.ports = [port]
+                assert (published.result(PATIENCE)["duplicate"], taken.result()) == (False, ["later"])
 
         self.each(check)
 

@@ -5,7 +5,7 @@ import { Grants, Token } from "./credentials.js";
 import { clearedType, decodeEvent } from "./encoding.js";
 import { InvalidRequestError } from "./errors.js";
 import { HTTP } from "./http.js";
-import { checkPlatform, originOf } from "./platform.js";
+import { checkPlatform, baseOf } from "./platform.js";
 import { Publisher } from "./publishing/publisher.js";
 import { iterateEvents, readHistory } from "./reading.js";
 import { Registry } from "./registry.js";
@@ -43,12 +43,7 @@ export class Client {
       onWait: (error) => this.#connection.setStatus({ error }),
       topicsInUse: () => this.#registry.filters,
     });
-    const http = new HTTP(
-      [...new Set((addresses.length > 0 ? addresses : [""]).map(originOf))],
-      options,
-      token,
-      grants,
-    );
+    const http = new HTTP([...new Set((addresses.length > 0 ? addresses : [""]).map(baseOf))], options, token, grants);
     this.#registry = new Registry(
       { options, http, token, grants },
       {

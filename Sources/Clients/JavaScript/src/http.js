@@ -70,7 +70,8 @@ export class HTTP {
    * With `catchesUp`, a stream that starts far behind is compressed, and ends with `tidings.reconnect`.
    */
   async openEventStream(filters, parameters, { signal, catchesUp }) {
-    const accept = catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
+    // A browser that accepts only the stream is taken for an EventSource, which gets an empty stream in place of an error.
+    const accept = `${eventStreamType}${catchesUp ? "; catch-up=gzip" : ""}, application/problem+json`;
     const response = await this.#requestEvents(filters, parameters, accept, { signal });
     if (response.json?.refused) return { refused: response.json.refused };
     return response.status === 204 ? {} : { body: this.streamOf(response) };

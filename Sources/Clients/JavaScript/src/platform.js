@@ -15,18 +15,18 @@ export function checkPlatform() {
 }
 
 /**
- * Returns the root of a node's address, without `URL`, of which React Native has only a part. The error does not repeat
- * the address, which may contain a password.
+ * Returns a node's address without a slash at the end. It has a path if a proxy serves the node below one. This needs no
+ * `URL`, of which React Native has only a part. The error does not repeat the address, which may contain a password.
  */
-export function originOf(url) {
-  // The address of a page can contain a password, which the browser then sends by itself.
+export function baseOf(url) {
+  // The path of a page is not that of its node. A password in its address is sent by the browser itself.
   const text = url === globalThis.location?.href ? globalThis.location?.origin : url;
-  const [, origin, port] =
-    /^(https?:\/\/(?:\[[\da-f:.]+\]|[^\s/\\?#@:[\]]+)(?::(\d+))?)(?:[/?#]|$)/i.exec(String(text).trim()) ?? [];
-  if (origin && Number(port ?? 0) <= 65_535) return origin.toLowerCase();
+  const [, origin, port, path = ""] =
+    /^(https?:\/\/(?:\[[\da-f:.]+\]|[^\s/\\?#@:[\]]+)(?::(\d+))?)(\/[^\s\\?#]*)?$/i.exec(String(text).trim()) ?? [];
+  if (origin && Number(port ?? 0) <= 65_535) return origin.toLowerCase() + path.replace(/\/+$/, "");
   throw new AddressError({
     detail:
-      "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'.",
+      "The address is not valid. Write it like http://127.0.0.1:8080, without a query, and pass credentials in the option 'token'.",
   });
 }
 
