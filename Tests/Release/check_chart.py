@@ -1,17 +1,18 @@
 #!/usr/bin/python3 -B
-"""Renders the Helm chart, and checks the result without a cluster. It needs helm, kubectl and promtool, and takes seconds.
+"""Renders the Helm chart, and checks the result without a cluster. It needs helm, kubectl, promtool and ip, and takes seconds.
 
 usage: Tests/Release/check_chart.py
 """
 
 import pathlib
+import shlex
 import subprocess
 import tempfile
 
 import yaml
 from release_checks import log, run
 
-from harness.node import ROOT
+from harness.node import BINARY, ROOT
 from harness.tools import installed
 
 CHART = ROOT / "cluster/chart"
@@ -257,6 +258,43 @@ def check_kustomize(objects):
         assert len(list(yaml.safe_load_all(run("kubectl", "kustomize", folder)))) == len(objects)
 
 
+def check_address_families():
+    """A broker and an edge start with the rendered variables, in a pod with only IPv4, only IPv6, or both."""
+    objects = render({"access": {"enabled": False}, "settings": {"replicas": 1}, "brokers": {"replicas": 1}})
+    for hosts in ("10.1.0.{}",), ("fd00::{}",), ("10.1.0.{}", "fd00::{}"), ("fd00::{}", "10.1.0.{}"):
+        with tempfile.TemporaryDirectory() as folder:
+            pathlib.Path(folder, "secret").write_text("the cluster secret of a check\n")
+            script = ["mount -t tmpfs none /run", "ip link add pod1 type veth peer name pod2"]
+            for number, kind in enumerate(("StatefulSet", "Deployment"), 1):
+                address = hosts[0].format(number)
+                [container] = only(objects, kind)["template"]["spec"]["containers"]
+                variables = {
+                    each["name"]: each["value"].replace("$(POD_IP)", address)
+                    for each in container["env"]
+                    if "value" in each
+                }
+                # Kubernetes would provide the name of the brokers, the volume and the secret.
+                variables |= {
+                    "TIDINGS_JOIN": f"[{hosts[0].format(1)}]:7400",
+                    "TIDINGS_CLUSTER_SECRET_FILE": f"{folder}/secret",
+                }
+                options = f"--data {folder}/data --bootstrap-expect 1 --replicas 1" if number == 1 else ""
+                script += [f"ip netns add {number}", f"ip link set pod{number} netns {number} up"]
+                script += [f"ip -n {number} link set lo up"]
+                for host in hosts:
+                    suffix = "/64 nodad" if ":" in host else "/24"
+                    script += [f"ip -n {number} address add dev pod{number} {host.format(number)}{suffix}"]
+                words = shlex.join([*map("=".join, variables.items()), str(BINARY)])
+                script += [f"ip netns exec {number} env {words} serve {options} &"]
+            for host in hosts:
+                edge = f"[{host.format(2)}]" if ":" in host else host.format(2)
+                client = f"ip netns exec 1 env TIDINGS_URL=http://{edge}:8080 {BINARY}"
+                script += [f"{client} status --wait 1m", f"{client} pub a hello"]
+                script += [f"ip netns exec 1 bash -c ': </dev/tcp/{host.format(2)}/{port}'" for port in (1883, 6379)]
+            # The nodes end with the namespace of processes.
+            run("unshare", "--map-root-user", "--mount", "--net", "--pid", "--fork", "bash", "-ec", "\n".join(script))
+
+
 def main():
     run("helm", "lint", "--strict", CHART)
     for values, peers in (
@@ -276,6 +314,7 @@ def main():
     check_opening()
     check_creation()
     check_kustomize(objects)
+    check_address_families()
     for advice, values in MISTAKES.items():
         done = helm(values)
         assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"

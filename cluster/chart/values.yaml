@@ -131,6 +131,8 @@ drainSeconds: 30
 
 service:
   type: ClusterIP
+  # In a cluster with IPv4 and IPv6, PreferDualStack lets clients use both.
+  ipFamilyPolicy: SingleStack
   annotations: {}
 
 ingress:

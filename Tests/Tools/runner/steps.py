@@ -91,7 +91,7 @@ GATE = {
     "chart": Step(
         "renders the Helm chart",
         "Tests/Release/check_chart.py",
-        Needs("prometheus python3-pip python3-venv python3-yaml", tools="kubernetes-helm kubernetes-client"),
+        Needs("iproute2 prometheus python3-pip python3-venv python3-yaml", tools="kubernetes-helm kubernetes-client"),
         uses=("cluster/chart", "docker/observability", "Tests/Release/check_chart.py", *HARNESS),
     ),
     "kubernetes": shipped(

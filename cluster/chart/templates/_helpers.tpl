@@ -126,10 +126,10 @@ tls:
 - {name: TIDINGS_NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
 - {name: TIDINGS_EVENT_LOOPS, valueFrom: {resourceFieldRef: {resource: requests.cpu, divisor: "1"}}}
 - {name: TIDINGS_ROLE, value: {{ $role }}}
-- {name: TIDINGS_HTTP, value: "0.0.0.0:8080"}
-- {name: TIDINGS_CLUSTER, value: "0.0.0.0:7400"}
+- {name: TIDINGS_HTTP, value: "*:8080"}
+- {name: TIDINGS_CLUSTER, value: "*:7400"}
 - {name: TIDINGS_CLUSTER_NAME, value: {{ include "tidings.clusterName" $ | quote }}}
-- {name: TIDINGS_ADVERTISE, value: "$(POD_IP):7400"}
+- {name: TIDINGS_ADVERTISE, value: "[$(POD_IP)]:7400"}
 - {name: TIDINGS_JOIN, value: "{{ include "tidings.name" $ }}-broker:7400"}
 - {name: TIDINGS_DRAIN_WINDOW, value: "{{ $.Values.drainSeconds }}s"}
 {{- if eq $role "broker" }}
@@ -142,14 +142,14 @@ tls:
 - {name: TIDINGS_POSTGRES_TOPICS, value: {{ join "," $.Values.postgres.topics | required "postgres.topics must name the topics to which the database may publish" | quote }}}
 {{- end }}
 {{- else if $.Values.tls.secret }}
-- {name: TIDINGS_HTTPS, value: "0.0.0.0:8443"}
-- {name: TIDINGS_MQTTS, value: "0.0.0.0:8883"}
-- {name: TIDINGS_REDIS_TLS, value: "0.0.0.0:6380"}
+- {name: TIDINGS_HTTPS, value: "*:8443"}
+- {name: TIDINGS_MQTTS, value: "*:8883"}
+- {name: TIDINGS_REDIS_TLS, value: "*:6380"}
 - {name: TIDINGS_MQTT, value: "off"}
 - {name: TIDINGS_REDIS, value: "off"}
 {{- else }}
-- {name: TIDINGS_MQTT, value: "0.0.0.0:1883"}
-- {name: TIDINGS_REDIS, value: "0.0.0.0:6379"}
+- {name: TIDINGS_MQTT, value: "*:1883"}
+- {name: TIDINGS_REDIS, value: "*:6379"}
 {{- end }}
 {{- if not $.Values.access.enabled }}
 - {name: TIDINGS_AUTH, value: none}

@@ -56,7 +56,7 @@ spec:
           {{- toYaml (omit $container "volumeMounts") | nindent 10 }}
           volumeMounts: {{ append $.Values.extraVolumeMounts $token | toJson }}
           command: [sh, -c, {{ $.Files.Get "scripts/continuous-backup.sh" | toJson }}, backup]
-          args: [--keep, {{ .keep | default "7d" | quote }}, --metrics, "0.0.0.0:9464", --url, "http://{{ $name }}-backup-source:8080", {{ quote .to }}]
+          args: [--keep, {{ .keep | default "7d" | quote }}, --metrics, "*:9464", --url, "http://{{ $name }}-backup-source:8080", {{ quote .to }}]
           env:
             - {name: TOKEN_FILE, value: /run/token/token}
             {{- include "tidings.items" $.Values.extraEnv | trim | nindent 12 }}

@@ -9,6 +9,7 @@ metadata:
   annotations: {{ toJson .Values.service.annotations }}
 spec:
   type: {{ .Values.service.type }}
+  ipFamilyPolicy: {{ .Values.service.ipFamilyPolicy | default "SingleStack" }}
   selector: {{- include "tidings.selector" $edges | nindent 4 }}
   ports:
     {{- if .Values.tls.secret }}
