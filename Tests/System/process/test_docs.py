@@ -29,6 +29,16 @@ def test_commands(path):
     assert document.groups or not any(block.kind == "console" for block in document.blocks)
 
 
+def test_production_steps_show_errors_and_end():
+    """No step of the page on production hides its errors, or waits without a limit"""
+    steps = [
+        step for block in blocks(DOCS / "install/production.md") if block.kind == "console" for step, _ in block.steps()
+    ]
+    hides = r"2>\s*/dev/null|&>|curl -s\b|scp -q"
+    waits = r"\b(until|while|tidings sub|curl(?!.* -m \d) -)"
+    assert [step for step in steps if re.search(hides, step) or re.search(waits, step.partition("timeout ")[0])] == []
+
+
 @pytest.mark.parametrize("module", ["Raft", "Journal", "WAL", "Shard", "Replica", "Routing"])
 def test_invariants(module):
     """Each invariant of a module that protects data names an assertion or a test that exists"""
