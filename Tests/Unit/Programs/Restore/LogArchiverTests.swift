@@ -402,7 +402,7 @@ private final class ModelPlace {
     let all = (0..<3).map { _ in place.start(original) }
     func run() { place.run(seconds: 60) { if place.random.below(100) == 0 { original.publish(to: 0) } } }
     run()
-    let paused = try #require(all.first(where: \.isWriter))
+    let paused = try #require(all.first { $0.isWriter })
     paused.due = place.now + .seconds(40)
     run()
     place.slowestMilliseconds = 60
