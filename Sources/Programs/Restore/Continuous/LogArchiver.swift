@@ -164,6 +164,8 @@ public struct LogArchiver {
   private var unseenFrom: UInt64?
   /// The number at which a new chain must start, because of a hole that has been reported.
   private var holeAt: UInt64?
+  /// The cluster no longer has the entries for this file. That is no hole if a spare has written the file meanwhile.
+  private var suspectedHole: (number: UInt64, reason: String)?
   /// The first file shows this command to another one at once, also while the cluster is idle.
   private var mustWrite = true
   private var checkedAt = Instant.zero
@@ -338,6 +340,8 @@ public struct LogArchiver {
     if let waiting = giveWay(in: place, for: cluster.cluster, hasRival: hasRival) { return waiting }
     if let damage {
       reportHole(damage, at: next)
+    } else if let suspectedHole, suspectedHole.number == next {
+      reportHole(suspectedHole.reason, at: next)
     } else if let chain, chain.cluster != cluster.cluster,
       place.bases.contains(where: { $0.cluster == cluster.cluster })
     {
@@ -467,7 +471,7 @@ public struct LogArchiver {
   {
     var follower = before
     do throws(LogFollower.Hole) { try follower.add(answer) } catch {
-      reportHole("\(error)", at: follower.chain.next)
+      suspectedHole = (follower.chain.next, "\(error)")
       return reopen("\(error)")
     }
     let since = backlogSince ?? (follower.hasAskedAll ? now : nil)

@@ -413,6 +413,18 @@ private final class ModelPlace {
     #expect(all.allSatisfy { $0.refusal == nil && $0.holes == 0 })
   }
 
+  @Test("A writer that wakes up reports no hole for entries that a spare has copied before they expired")
+  func noFalseHole() {
+    place.hasSigns = true
+    let (first, second) = (place.start(original, runningFor: 3), place.start(original, runningFor: 10))
+    first.due = place.now + .seconds(30)
+    original.publish(to: 0)
+    place.run(seconds: 25)
+    original.trimmed[0] = 1
+    place.run(seconds: 15)
+    #expect(second.isWriter && !first.isWriter && first.holes == 0 && second.holes == 0)
+  }
+
   @Test("In a store that overwrites, a second command exits before it has written, and a single one can restart")
   func overwritingStore() {
     (place.hasSigns, place.refusesOverwriting) = (true, false)

@@ -17,6 +17,8 @@ enum Reporter {
       progress.wait(until: due) { ($0.confirmedUpTo != nil) != wasRestorable }
       let state = progress.current
       wasRestorable = state.confirmedUpTo != nil
+      // The writer has found the same hole. Reported at a later takeover, it would look like a new one.
+      if state.isSpare { holes = state.holes }
       // Copying the log comes first in the alphabet, and its error also explains the others.
       let failure = state.errors.min { $0.key < $1.key }?.value
       // A spare, or a command that the place has not admitted, is no backup of this cluster. It reports only errors.
