@@ -358,6 +358,9 @@ class _Outbox:
             if request.calls:
                 self._in_flight[is_retry] += 1
                 self._next_request_at = time.monotonic() + SLOW_REQUEST
+                if not any(self._ready):  # A lone message needs no further task. A later one gets a new sender.
+                    self._sender = None
+                    return await self._send(request, is_retry)
                 self._spawn(self._send(request, is_retry))
 
     def _take_request(self, ready: collections.deque[_Topic], token: str | None) -> _Request:

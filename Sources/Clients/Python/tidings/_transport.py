@@ -186,7 +186,9 @@ class Transport:
                 async with self._turn() if takes_turns else contextlib.nullcontext():
                     url = self.url  # Only now, because an earlier turn may have found that a node hangs.
                     token = await self.token()
-                    return await self.run(attempt(url, Credentials(token, tuple(filter(None, grants.values())))))
+                    step = attempt(url, Credentials(token, tuple(filter(None, grants.values()))))
+                    is_own_task = asyncio.current_task() in self._tasks and not self._is_closed
+                    return await (step if is_own_task else self.run(step))
             except (AuthenticationError, ForbiddenError):
                 if has_renewed or not self.discard(token, grants):
                     raise

@@ -4,6 +4,7 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
+import functools
 import logging
 import math
 import operator
@@ -103,6 +104,8 @@ class Worker:
         self._transport = transport
         self._group = group
         self._filter = filter
+        quote = functools.partial(urllib.parse.quote, safe="")
+        self._path = f"/v1/groups/{quote(group)}/{{}}?topic={quote(filter)}"
         self._handlers = handlers
         self._options = options
         self._ack_wait = math.ceil(options.ack_wait)
@@ -350,16 +353,28 @@ class Worker:
     def _acknowledge(self, job: Job) -> None:
         self._finished.append(job.position)
         if not self._is_acknowledging:
-            self._is_acknowledging = True
+            self._start_acknowledging()
+
+    def _start_acknowledging(self) -> None:
+        self._is_acknowledging = bool(self._finished)
+        if self._finished:
             self._spawn(self._send_acknowledgements())
 
     async def _send_acknowledgements(self) -> None:
         """The first request leaves at once. Jobs that finish before its answer share the next one."""
-        while self._finished:
-            positions, self._finished = self._finished[:MOST_POSITIONS], self._finished[MOST_POSITIONS:]
-            request = self._spawn(self._send("ack", {"positions": positions}))
-            await asyncio.wait([request], timeout=ACK_PATIENCE)
-        self._is_acknowledging = False
+
+        def stop_waiting() -> None:
+            if not patience.cancelled():
+                patience.cancel()
+                self._start_acknowledging()
+
+        positions, self._finished = self._finished[:MOST_POSITIONS], self._finished[MOST_POSITIONS:]
+        patience = asyncio.get_running_loop().call_later(ACK_PATIENCE, stop_waiting)
+        try:
+            await self._send("ack", {"positions": positions})
+            stop_waiting()
+        finally:
+            patience.cancel()
 
     async def _tell(self, action: str, job: Job, **members: object) -> None:
         await self._send(action, {"position": job.position, "attempt": job.attempt, **members})
@@ -374,9 +389,7 @@ class Worker:
                 log.error("The request '%s' in '%s' has failed, so jobs may run again. %r", action, self._group, error)
 
     async def _post(self, action: str, body: dict[str, object], read: _Reader = lambda _: None) -> None:
-        group, filter = (urllib.parse.quote(text, safe="") for text in (self._group, self._filter))
-        path = f"/v1/groups/{group}/{action}?topic={filter}"
-        await self._transport.request("POST", path, read, body=body, takes_turns=False)
+        await self._transport.request("POST", self._path.format(action), read, body=body, takes_turns=False)
 
 
 _message_fields = operator.attrgetter(*(field.name for field in dataclasses.fields(Message)))
