@@ -5,7 +5,7 @@
 //   await tidings.relay("runs/7", model.textStream);
 //   await tidings.removeFromRoom("ann", "rooms/7/#");
 //
-// It needs only `fetch` and Web Crypto. Pages load tidings.js alone.
+// It needs only `fetch` and Web Crypto, and uses the modules of Node.js where it finds them. Pages load tidings.js alone.
 
 import {
   Client,
@@ -19,6 +19,7 @@ import {
   TopicClosedError,
   UnavailableError,
 } from "./tidings.js";
+import { importFromNode, nodeFetch } from "./node-http.js";
 import { GroupWorker } from "./worker.js";
 
 export { DeadLetter } from "./worker.js";
@@ -169,12 +170,6 @@ async function webCrypto() {
   return globalThis.crypto ?? (await importFromNode("crypto")).webcrypto; // Node.js 18 has no global `crypto`.
 }
 
-/** Bundlers for other runtimes must not look for these modules. */
-function importFromNode(name) {
-  const specifier = `node:${name}`;
-  return import(/* webpackIgnore: true */ /* @vite-ignore */ specifier);
-}
-
 function utf8(text) {
   return new TextEncoder().encode(text);
 }
@@ -197,6 +192,7 @@ class ServerClient extends Client {
     const token = typeof source === "function" ? () => this.#standIn.loadToken() : source;
     super(url, { ...options, token });
     this.#standIn = new StandIn(this, source);
+    this.http.quickFetch = nodeFetch();
   }
 
   async relay(topic, source, options) {

@@ -512,7 +512,10 @@ function backgroundTimer(delay, action) {
 const abortReasons = new WeakMap();
 
 class Scope {
-  #controller = new AbortController();
+  aborted = false;
+  reason;
+  actions = new Set();
+  #controller;
   #timers = new Set();
   #detach;
 
@@ -521,11 +524,15 @@ class Scope {
   }
 
   get signal() {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.aborted) this.#abortSignal();
+    }
     return this.#controller.signal;
   }
 
   get hasEnded() {
-    return this.signal.aborted;
+    return this.aborted;
   }
 
   after(delay, action) {
@@ -558,8 +565,15 @@ class Scope {
   end(reason = new Error("the work has ended")) {
     if (this.hasEnded) return;
     this.release();
-    abortReasons.set(this.signal, reason);
-    this.#controller.abort(reason);
+    this.aborted = true;
+    this.reason = reason;
+    if (this.#controller) this.#abortSignal();
+    for (const action of this.actions) action();
+  }
+
+  #abortSignal() {
+    abortReasons.set(this.#controller.signal, this.reason);
+    this.#controller.abort(this.reason);
   }
 }
 
@@ -581,6 +595,10 @@ const abortListeners = new WeakMap();
 function onAbort(signal, action) {
   if (signal?.aborted) action();
   if (!signal || signal.aborted) return () => {};
+  if (signal instanceof Scope) {
+    signal.actions.add(action);
+    return () => void signal.actions.delete(action);
+  }
   if (!abortListeners.has(signal)) {
     const actions = new Set();
     abortListeners.set(signal, { actions, listener: () => actions.forEach((each) => each()) });
@@ -603,17 +621,21 @@ function abortable(promise, signal) {
 function pause(delay, signal) {
   const scope = new Scope(signal);
   scope.after(delay, () => scope.end());
-  return new Promise((resolve) => onAbort(scope.signal, resolve));
+  return new Promise((resolve) => onAbort(scope, resolve));
 }
 
-async function withTimeout(work, { timeout, late, signal = undefined }) {
+async function inScope(work, { timeout, late, signal = undefined }) {
   const scope = new Scope(signal);
   scope.afterTimeout(timeout, () => scope.end(late()));
   try {
-    return await abortable(work(scope.signal), scope.signal);
+    return await abortable(work(scope), scope);
   } finally {
     scope.release();
   }
+}
+
+function withTimeout(work, options) {
+  return inScope((scope) => work(scope.signal), options);
 }
 
 function callApplication(name, call, timeout, signal) {
@@ -695,6 +717,7 @@ const eventsPerPoll = 1_000_000; // so that only its size of 1 MiB ends a page
 
 class HTTP {
   hasReachedNode = false;
+  quickFetch;
   #origins;
   #options;
   #token;
@@ -780,7 +803,7 @@ class HTTP {
       const { origin } = this;
       try {
         const work = (workSignal) => this.attempt(request, workSignal);
-        return await withTimeout(work, { timeout: requestTimeout, late, signal });
+        return await inScope(work, { timeout: requestTimeout, late, signal });
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
@@ -797,7 +820,7 @@ class HTTP {
     const scope = new Scope(signal);
     this.#attempts.add(scope);
     try {
-      return await abortable(request(scope.signal), scope.signal);
+      return await abortable(request(scope), scope);
     } finally {
       this.#attempts.delete(scope);
       scope.release();
@@ -877,7 +900,7 @@ class HTTP {
   }
 
   #exchange(path, init) {
-    return exchange(`${this.origin}/${path}`, {
+    return exchange(this.quickFetch, `${this.origin}/${path}`, {
       ...init,
       ...(this.#options.withCredentials && { credentials: "include" }),
     });
@@ -925,11 +948,20 @@ function queryOf(parameters) {
     .join("&");
 }
 
-function exchange(url, { signal, readsValue = false, ...init }) {
-  const controller = new AbortController();
-  const detach = onAbort(signal, () => controller.abort());
+function exchange(quickFetch, url, { signal, readsValue = false, ...init }) {
+  const control = { isAborted: false, abort: () => {} };
+  const detach = onAbort(signal, () => {
+    control.isAborted = true;
+    control.abort();
+  });
+  const ordinaryFetch = () => {
+    throwIfAborted(signal);
+    const controller = new AbortController();
+    control.abort = () => controller.abort();
+    return fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
+  };
   const read = async () => {
-    const response = await fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
+    const response = (quickFetch && (await quickFetch(url, init, control))) ?? (await ordinaryFetch());
     if (signal.aborted) return response.body?.cancel();
     const { ok, status, statusText, headers } = response;
     if (ok && readsValue) return { ok, status, headers, bytes: new Uint8Array(await response.arrayBuffer()) };
@@ -3872,7 +3904,7 @@ class Publisher {
 
   #attempt(work, late, uploadTime = 0) {
     const timeout = Math.min(publishTimeout + uploadTime, Math.max(this.#retryFor, shortestPublishTimeout));
-    return withTimeout(work, { timeout, late, signal: this.#scope.signal });
+    return inScope(work, { timeout, late, signal: this.#scope });
   }
 
   #receive(batch, response, { sentAt, usedToken }) {
@@ -3943,6 +3975,7 @@ function queueFullError({ key }) {
 }
 
 function randomKey() {
+  if (globalThis.crypto?.randomUUID) return crypto.randomUUID(); // It is several times faster.
   const bytes = new Uint8Array(16);
   return toHex(globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256));
 }

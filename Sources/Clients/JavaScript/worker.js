@@ -320,8 +320,7 @@ export class GroupWorker {
   async #extendAll() {
     this.#postpone();
     const body = this.#extension();
-    if (body)
-      await this.#send("extend", body, this.ackWait, async (response) => this.#lose((await response.json()).lost));
+    if (body) await this.#send("extend", body, this.ackWait, (response) => this.#lose(response.json.lost));
   }
 
   #postpone() {

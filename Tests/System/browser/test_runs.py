@@ -19,8 +19,11 @@ TOKENS = 2_000
 # Nodes do not serve the module for servers. A page shows that it needs nothing of Node.js.
 LOAD_SERVER = """
   const urlOf = (source) => URL.createObjectURL(new Blob([source.replace('"./tidings.js"', `"${location.origin}/tidings.js"`)], { type: "text/javascript" }));
-  window.server = await import(urlOf(%s.replaceAll("./worker.js", urlOf(%s))));
-""" % tuple(json.dumps((ROOT / f"Sources/Clients/JavaScript/{name}.js").read_text()) for name in ("server", "worker"))
+  window.server = await import(urlOf(%s.replaceAll("./worker.js", urlOf(%s)).replaceAll("./node-http.js", urlOf(%s))));
+""" % tuple(
+    json.dumps((ROOT / f"Sources/Clients/JavaScript/{name}.js").read_text())
+    for name in ("server", "worker", "node-http")
+)
 
 PRODUCE = """
   const { connect } = server;

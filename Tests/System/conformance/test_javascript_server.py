@@ -8,6 +8,7 @@ import unittest
 from harness import javascript
 from harness.access import create_token
 from harness.documents import ADDRESS, PAGE_PORT, blocks
+from harness.clients import website
 from harness.javascript import NodeJS
 from harness.node import ROOT, Node, free_port
 from harness.python_client import PATIENCE
@@ -87,6 +88,37 @@ class ServerTestCase(unittest.TestCase):
 
 
 class ServerTests(ServerTestCase):
+    def test_without_fetch(self):
+        """JavaScript: in Node.js, a publish and a worker make no call of `fetch`, and no extension of a job fails"""
+        result = self.js.run(f"""
+          const {{ connect, createToken }} = await import("tidings/server");
+          const token = await createToken({self.secret!r}, "app", {{ server: true, manage: "#", subscribe: "#" }});
+          const own = connect("{self.node.url}", {{ token }});
+          const [failures, end] = [[], new AbortController()];
+          (await import("node:diagnostics_channel")).subscribe("undici:request:create", () => failures.push("fetch"));
+          const {{ http }} = own;
+          const [explain, send] = [http.explain.bind(http), http.send.bind(http)];
+          http.explain = (error) => (failures.push(error.message), explain(error));
+          const extended = new Promise((resolve) => {{
+            http.send = (request, options) =>
+              send(request, options).finally(() => request.path.includes("extend") && setImmediate(resolve));
+          }});
+          await own.publish("quick", "job");
+          await own.work("quick", "quick", () => extended.then(() => end.abort()), {{ ackWait: 3_000, signal: end.signal }});
+          own.close();
+          return failures;
+        """)
+        assert result == []
+
+    def test_redirect(self):
+        """JavaScript: in Node.js, a redirect is followed as `fetch` does it"""
+        with website(lambda _: (307, {"Location": f"{self.node.url}/v1/publish"}, "")) as old:
+            error = self.js.run(f"""
+              const {{ connect }} = await import("tidings/server");
+              return connect("{old.url}").publish("moved", "").catch((error) => error.name);
+            """)
+        assert error == "AuthenticationError"  # Only the node asks for a token.
+
     def test_limit_beyond_retries(self):
         """JavaScript: a limit that lasts longer than retryFor fails the publish at once, with an error of its own"""
         token = create_token(SECRET.encode(), "thrifty", 600, tidings={"publish": ["a"], "writes": "1KiB/day"})

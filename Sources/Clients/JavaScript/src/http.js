@@ -14,7 +14,7 @@ import {
   UnavailableError,
 } from "./errors.js";
 import { withoutCache } from "./platform.js";
-import { abortable, backoff, onAbort, pause, Scope, throwIfAborted, withTimeout } from "./time.js";
+import { abortable, backoff, inScope, onAbort, pause, Scope, throwIfAborted } from "./time.js";
 
 export const defaultRetryFor = 60_000;
 /** For an answer that takes the node no time, after evidence that the path may be dead. */
@@ -29,6 +29,8 @@ const eventsPerPoll = 1_000_000; // so that only its size of 1 MiB ends a page
 export class HTTP {
   /** Once a node has answered, a wrong answer is more likely from a proxy or a captive portal than a wrong address. */
   hasReachedNode = false;
+  /** What server.js uses in place of `fetch` in Node.js. */
+  quickFetch;
   #origins;
   #options;
   #token;
@@ -134,7 +136,7 @@ export class HTTP {
       const { origin } = this;
       try {
         const work = (workSignal) => this.attempt(request, workSignal);
-        return await withTimeout(work, { timeout: requestTimeout, late, signal });
+        return await inScope(work, { timeout: requestTimeout, late, signal });
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
@@ -152,7 +154,7 @@ export class HTTP {
     const scope = new Scope(signal);
     this.#attempts.add(scope);
     try {
-      return await abortable(request(scope.signal), scope.signal);
+      return await abortable(request(scope), scope);
     } finally {
       this.#attempts.delete(scope);
       scope.release();
@@ -246,7 +248,7 @@ export class HTTP {
 
   /** Browsers keep separate connections for requests with cookies, so a probe needs them too. */
   #exchange(path, init) {
-    return exchange(`${this.origin}/${path}`, {
+    return exchange(this.quickFetch, `${this.origin}/${path}`, {
       ...init,
       ...(this.#options.withCredentials && { credentials: "include" }),
     });
@@ -306,11 +308,20 @@ function queryOf(parameters) {
  * Its own signal works around two faults of `fetch` in Node.js 18: that never removes its listener from a signal, and
  * can miss the abort after a garbage collection.
  */
-function exchange(url, { signal, readsValue = false, ...init }) {
-  const controller = new AbortController();
-  const detach = onAbort(signal, () => controller.abort());
+function exchange(quickFetch, url, { signal, readsValue = false, ...init }) {
+  const control = { isAborted: false, abort: () => {} };
+  const detach = onAbort(signal, () => {
+    control.isAborted = true;
+    control.abort();
+  });
+  const ordinaryFetch = () => {
+    throwIfAborted(signal);
+    const controller = new AbortController();
+    control.abort = () => controller.abort();
+    return fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
+  };
   const read = async () => {
-    const response = await fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
+    const response = (quickFetch && (await quickFetch(url, init, control))) ?? (await ordinaryFetch());
     if (signal.aborted) return response.body?.cancel();
     const { ok, status, statusText, headers } = response;
     if (ok && readsValue) return { ok, status, headers, bytes: new Uint8Array(await response.arrayBuffer()) };

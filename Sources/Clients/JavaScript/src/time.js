@@ -28,23 +28,35 @@ export function backgroundTimer(delay, action) {
 
 const abortReasons = new WeakMap();
 
-/** The lifetime of some work. It ends once, with a reason or with its parent, and then its timers stop. */
+/**
+ * The lifetime of some work. It ends once, with a reason or with its parent, and then its timers stop.
+ * The functions in this module take a scope in place of a signal, because Node.js needs long to create a signal.
+ */
 export class Scope {
-  #controller = new AbortController();
+  aborted = false;
+  reason;
+  /** What `onAbort` has registered. */
+  actions = new Set();
+  #controller;
   #timers = new Set();
   #detach;
 
-  /** @param {AbortSignal} [parent] */
+  /** @param {AbortSignal | Scope} [parent] */
   constructor(parent) {
     this.#detach = onAbort(parent, () => this.end(reasonOf(parent)));
   }
 
+  /** @returns {AbortSignal} */
   get signal() {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.aborted) this.#abortSignal();
+    }
     return this.#controller.signal;
   }
 
   get hasEnded() {
-    return this.signal.aborted;
+    return this.aborted;
   }
 
   /** Calls `action` later, unless the scope ends before. Returns a function that cancels this. */
@@ -83,8 +95,15 @@ export class Scope {
   end(reason = new Error("the work has ended")) {
     if (this.hasEnded) return;
     this.release();
-    abortReasons.set(this.signal, reason);
-    this.#controller.abort(reason);
+    this.aborted = true;
+    this.reason = reason;
+    if (this.#controller) this.#abortSignal();
+    for (const action of this.actions) action();
+  }
+
+  #abortSignal() {
+    abortReasons.set(this.#controller.signal, this.reason);
+    this.#controller.abort(this.reason);
   }
 }
 
@@ -108,6 +127,10 @@ const abortListeners = new WeakMap();
 export function onAbort(signal, action) {
   if (signal?.aborted) action();
   if (!signal || signal.aborted) return () => {};
+  if (signal instanceof Scope) {
+    signal.actions.add(action);
+    return () => void signal.actions.delete(action);
+  }
   if (!abortListeners.has(signal)) {
     const actions = new Set();
     abortListeners.set(signal, { actions, listener: () => actions.forEach((each) => each()) });
@@ -132,18 +155,23 @@ export function abortable(promise, signal) {
 export function pause(delay, signal) {
   const scope = new Scope(signal);
   scope.after(delay, () => scope.end());
-  return new Promise((resolve) => onAbort(scope.signal, resolve));
+  return new Promise((resolve) => onAbort(scope, resolve));
 }
 
-/** Returns the result of `work(signal)`. After `timeout`, it aborts that signal and throws the result of `late()`. */
-export async function withTimeout(work, { timeout, late, signal = undefined }) {
+/** Returns the result of `work(scope)`. After `timeout`, it ends that scope and throws the result of `late()`. */
+export async function inScope(work, { timeout, late, signal = undefined }) {
   const scope = new Scope(signal);
   scope.afterTimeout(timeout, () => scope.end(late()));
   try {
-    return await abortable(work(scope.signal), scope.signal);
+    return await abortable(work(scope), scope);
   } finally {
     scope.release();
   }
+}
+
+/** Like `inScope`, for work that needs a real signal. */
+export function withTimeout(work, options) {
+  return inScope((scope) => work(scope.signal), options);
 }
 
 /** Calls a function of the application, which may fail or never return. In both cases, the error names it. */

@@ -11,7 +11,7 @@ import {
   UnavailableError,
 } from "../errors.js";
 import { defaultRetryFor } from "../http.js";
-import { backgroundTimer, backoff, clocks, onAbort, reasonOf, Scope, throwIfAborted, withTimeout } from "../time.js";
+import { backgroundTimer, backoff, clocks, inScope, onAbort, reasonOf, Scope, throwIfAborted } from "../time.js";
 import { Batch, maxBatchBytes } from "./batch.js";
 import { closedError, droppedResult, maxUnstoredWait, QueuedMessage, TopicQueue } from "./topic-queue.js";
 
@@ -276,7 +276,7 @@ export class Publisher {
 
   #attempt(work, late, uploadTime = 0) {
     const timeout = Math.min(publishTimeout + uploadTime, Math.max(this.#retryFor, shortestPublishTimeout));
-    return withTimeout(work, { timeout, late, signal: this.#scope.signal });
+    return inScope(work, { timeout, late, signal: this.#scope });
   }
 
   #receive(batch, response, { sentAt, usedToken }) {
@@ -354,6 +354,7 @@ function queueFullError({ key }) {
 
 function randomKey() {
   // Node.js 18 and React Native have no global `crypto`. A key must be unique, but need not be secret.
+  if (globalThis.crypto?.randomUUID) return crypto.randomUUID(); // It is several times faster.
   const bytes = new Uint8Array(16);
   return toHex(globalThis.crypto?.getRandomValues(bytes) ?? bytes.map(() => Math.random() * 256));
 }

@@ -200,6 +200,8 @@ const commands = {
         if (error && retryIn !== undefined) notes[name].push(error.message);
       },
     });
+    // One variant has only `fetch`, like a browser.
+    if (process.argv[2] === "longpoll") clients[name].http.quickFetch = undefined;
     connectionStates.set(clients[name], seen);
   },
 
