@@ -39,9 +39,8 @@ struct BackupRoutes {
     }
     try Self.check(place: report.place)
     // A command that fails before it has opened its place belongs to no cluster yet, and can only report its error.
-    guard cluster != nil || report == BackupRecord.Report(place: report.place, reaches: nil, error: report.error) else {
-      throw Self.lackOfCluster
-    }
+    let errorOnly = BackupRecord.Report(place: report.place, reaches: nil, error: report.error ?? "")
+    guard cluster != nil || report == errorOnly else { throw Self.lackOfCluster }
     if let cluster, cluster != plan.cluster {
       throw Problem(.conflict, "This is the cluster \(plan.cluster), but the backup is of the cluster \(cluster).")
     }

@@ -162,7 +162,7 @@ private struct Archive {
 
   @Test("The bytes of a file stay those of release 0.6.0")
   func format() throws {
-    var file = LogFollower.firstFile(3, of: answer(at: 1), ends: [Offset(4)], writer: 2)
+    var file = LogFollower.firstFile(3, of: answer(at: 1), ends: [Offset(4)], writer: 2000)
     file.runs = [LogFile.Run(shard: ShardID(0), entries: message(5))]
     let bytes = file.encode()
     #expect(try LogFile(3, decoding: bytes) == file)
