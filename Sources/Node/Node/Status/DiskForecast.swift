@@ -5,9 +5,9 @@ internal import Core
 /// Two things fill a disk. Each log grows until its retention deletes as much as is written. Everything else, such as
 /// current values and the files of other programs, is assumed to grow without end.
 ///
-/// Growth counts only if it lasts. A period is cut into three parts, and its rate is that of the slowest part. So one
-/// large write, which falls into one or two parts, has the rate 0. A short period notices a flood within two minutes, and
-/// a long one notices a program that writes every 15 minutes.
+/// Growth counts only if it lasts. A period is cut into three parts, and its rate counts up to twice that of the slowest
+/// part. So one large write, which falls into one or two parts, has the rate 0. A short period notices a flood within two
+/// minutes, and a long one notices a program that writes every 15 minutes.
 struct DiskForecast: Sendable {
   struct Sample: Sendable {
     let at: Instant
@@ -71,14 +71,15 @@ struct DiskForecast: Sendable {
   private func lastingRate(_ growth: (Sample, Sample) -> Double) -> Double {
     var highest = 0.0
     for length in Self.partLengths where 3 * length < samples.count {
-      var slowest = Double.infinity
+      var (slowest, sum) = (Double.infinity, 0.0)
       for part in 0..<3 {
         let end = samples.count - 1 - part * length
         let (before, after) = (samples[end - length], samples[end])
         let seconds = Double(max(1, (after.at - before.at).milliseconds)) / 1000
-        slowest = min(slowest, growth(before, after) / seconds)
+        let rate = growth(before, after) / seconds
+        (slowest, sum) = (min(slowest, rate), sum + rate)
       }
-      highest = max(highest, slowest)
+      highest = max(highest, min(sum / 3, 2 * slowest))
     }
     return highest
   }
