@@ -110,7 +110,7 @@ def test_many_bad_grants_hide_no_good_one(nodes):
 def test_many_bad_grants_hide_no_good_one_in_a_renewal(nodes):
     old = {"topics": ["rooms/7"], "grants": [create_grant(SECRET, "ann", "rooms/7", 6)]}
     end = time.time() + 6
-    with open_stream(nodes[0], **old) as stream:
+    with open_stream(nodes[0], bearer("ann", 55), **old) as stream:
         grants = [create_grant(SECRET, "bob", f"bad/{number}") for number in range(99)]
         grants.append(create_grant(SECRET, "ann", "rooms/7"))
         assert alive(nodes[1], notice(stream)[1]["stream"], "ann", grants=grants) == 403
