@@ -56,7 +56,7 @@ struct LimitReview: Sendable {
     }
     // A client that may read a topic may also enter it, and each join and leave is then stored.
     for case .subscribe(let filter) in rule.permissions {
-      guard let widest = filter.widest, settings.presenceEvents.contains(where: widest.overlaps) else { continue }
+      guard filter.widest.map(settings.storesJoins) == true else { continue }
       return "enter \(filter) without a limit on their bytes, so one of them can use up the space for presence events"
     }
     return nil

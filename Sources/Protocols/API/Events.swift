@@ -62,7 +62,7 @@ final class Events {
     let client = request.client
     let access = try ReadAccess(parameters, grants, client)
     let worker = try parameters.workerOptions(at: request.edge.wallTime)
-    let plan = try ReadPlan(
+    let plan = try StartPlan(
       parameters, filters: access.filters, lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.
     try client.requireAccess(toRequested: access.filters)

@@ -12,7 +12,7 @@ internal import ConsumerGroups
 /// parsed, and errors name the parameter.
 ///
 /// ```
-///   ReadParameters ───────────▶ ReadAccess ───────────▶ ReadPlan
+///   ReadParameters ───────────▶ ReadAccess ───────────▶ StartPlan
 ///   What has it asked for?      What may it have?       Where does the read start?
 /// ```
 public struct ReadParameters {

@@ -112,7 +112,7 @@ final class TopicReads {
     var parameters = ReadParameters()
     try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     try request.edge.grants.present(parameters.grants, for: request.client)
-    let plan = try ReadPlan(parameters, filters: parameters.filters, now: request.edge.wallTime)
+    let plan = try StartPlan(parameters, filters: parameters.filters, now: request.edge.wallTime)
     try request.client.requireAccess(to: parameters.filters)
     let cluster = request.edge.settings.cluster
     let shardMap = request.edge.shardMap

@@ -101,7 +101,7 @@ extension WebSocketSession: Subscriber {
       }
     } catch { return refuse(error) }
     let query: ReadQuery
-    do { query = try ReadPlan(parameters, filters: access.filters, now: time).query } catch { return refuse(error) }
+    do { query = try StartPlan(parameters, filters: access.filters, now: time).query } catch { return refuse(error) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, to: query, parameters, id, client) }
     for filter in access.skipped { send("refused", id: id, client) { $0.members(of: filter) } }
     subscribe(to: query, id, parameters.notices, advancing: nil, client)

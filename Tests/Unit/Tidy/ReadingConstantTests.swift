@@ -30,6 +30,10 @@ struct ReadingConstantTests {
     "Beyond it, a reader gets a gap that may be needless. Simulated clients accept no such gap.": [
       "maximumCount", "mostSteps", "signaturesPerStep",
     ],
+    "Beyond it, a reader gets `stale` or a gap instead of a deletion's name.": [
+      "nameLifetime", "mostNamedBytes", "mostComparedDeletions",
+    ],
+    "Beyond it, a reader asks the shard instead of the edge's cache.": ["cachedNameLifetime"],
     "Beyond it, a read is refused. Simulated clients must be served.": ["longestQueue", "longestWait", "timeout"],
     "It only concerns a metric.": ["longestMilliseconds"],
     "Beyond it, a cursor that has passed no message of its consumer is stored less often.": ["idleAfter"],

@@ -141,6 +141,9 @@ public struct ClusterSettings: Hashable, Sendable {
     return Limits(age: own.age ?? retention.age, bytes: own.bytes ?? retention.bytes, bytesPerUser: own.bytesPerUser)
   }
 
+  /// Whether a client stores events by entering some topic of the filter.
+  public func storesJoins(on filter: Filter) -> Bool { presenceEvents.contains(where: filter.overlaps) }
+
   /// Whether these settings alone bound what one user can store on all topics of the filter.
   public func limitsEachUser(on filter: Filter) -> Bool {
     if unstored.contains(where: { $0.covers(filter) }) { return true }

@@ -13,7 +13,7 @@ public struct ClientCursor: Hashable, Sendable {
     var lastValue: Position?
   }
 
-  var unchecked: Cursor
+  var given: Cursor
   /// The last current value that the client received, if further ones follow.
   var lastValue: Position?
   /// Whether the filters that the client's request adds have yet to start.
@@ -22,26 +22,26 @@ public struct ClientCursor: Hashable, Sendable {
 
   /// With `lastValue`, the client first gets the current values after that one, and then the messages after the cursor.
   public init(_ cursor: Cursor, lastValue: Position? = nil) {
-    unchecked = cursor
+    given = cursor
     self.lastValue = lastValue
   }
 
-  public var cluster: ClusterID { unchecked.cluster }
+  public var cluster: ClusterID { given.cluster }
 
   /// See `Cursor.seen`.
   public var seen: DatabaseSnapshot? {
-    get { unchecked.seen }
-    set { unchecked.seen = newValue }
+    get { given.seen }
+    set { given.seen = newValue }
   }
 
   /// The offset of a cursor that has exactly one position.
-  public var onlyOffset: Offset? { unchecked.positions.count == 1 ? unchecked.positions[0].offset : nil }
+  public var onlyOffset: Offset? { given.positions.count == 1 ? given.positions[0].offset : nil }
 
   /// This cursor as the starting point of a client that chooses its own filters. `known` is dropped if it has no
   /// checksum, as in the cursor of a consumer, because it may apply to different filters.
   public var startOfAnyFilters: ClientCursor {
     var cursor = self
-    if unchecked.knownFilters == nil { cursor.unchecked.known = [] }
+    if given.knownFilters == nil { cursor.given.known = [] }
     return cursor
   }
 
@@ -52,9 +52,9 @@ public struct ClientCursor: Hashable, Sendable {
 
   /// The cursor without the shards that the map lacks. Reading from it repeats messages if the map `isOlder`.
   package func limited(to map: ShardMap) -> Cursor {
-    var cursor = Cursor(cluster: cluster, positions: unchecked.positions.filter { $0.shard.index < map.count })
-    cursor.known = unchecked.known.filter { $0.shard.index < map.count }
-    cursor.knownFilters = unchecked.knownFilters
+    var cursor = Cursor(cluster: cluster, positions: given.positions.filter { $0.shard.index < map.count })
+    cursor.known = given.known.filter { $0.shard.index < map.count }
+    cursor.knownFilters = given.knownFilters
     cursor.seen = seen
     return cursor
   }
@@ -62,7 +62,7 @@ public struct ClientCursor: Hashable, Sendable {
   /// The highest shard with an offset above 0, or else shard 0. Shards are numbered in the order of their creation, so a
   /// node whose map lacks this one must wait for that split before it uses the cursor.
   public var newestShard: ClientShard {
-    ClientShard(unchecked.positions.last { $0.offset > .zero }?.shard ?? ShardID(0))
+    ClientShard(given.positions.last { $0.offset > .zero }?.shard ?? ShardID(0))
   }
 
   /// See `ClusterSettings.translate`.
@@ -70,7 +70,7 @@ public struct ClientCursor: Hashable, Sendable {
     -> ClientCursor?
   {
     // The values come shard by shard, and the restored cluster can have other shards. So they all come again.
-    settings.translate(unchecked, for: filters, into: cluster, map: map).map {
+    settings.translate(given, for: filters, into: cluster, map: map).map {
       ClientCursor($0, lastValue: isAmongValues ? Position(ShardID(0), .zero) : nil)
     }
   }
@@ -94,7 +94,7 @@ public struct ClientCursor: Hashable, Sendable {
     // The note has no room for a second cluster ID. Without the note, the start only begins again.
     guard let start, start.cluster == cluster else { return }
     addedStart = AddedStart(
-      filters: Cursor.checksum(of: filters), positions: start.unchecked.positions, lastValue: start.lastValue)
+      filters: Cursor.checksum(of: filters), positions: start.given.positions, lastValue: start.lastValue)
   }
 
   /// Where the start of these added filters continues. Nil if it has not begun.
@@ -106,42 +106,42 @@ public struct ClientCursor: Hashable, Sendable {
 
 /// The position of a message, as a client has sent it. Like a `ClientCursor`, it can name a shard that does not exist.
 public struct ClientPosition: Hashable, Sendable, CustomStringConvertible {
-  private let unchecked: Position
+  private let given: Position
 
-  public init(_ position: Position) { unchecked = position }
+  public init(_ position: Position) { given = position }
 
   /// Reads a text such as `3.17`.
   public init?(_ text: String) {
     guard let position = try? Position(parsing: text[...]) else { return nil }
-    unchecked = position
+    given = position
   }
 
-  public var shard: ClientShard { ClientShard(unchecked.shard) }
-  public var offset: Offset { unchecked.offset }
-  public var description: String { unchecked.description }
+  public var shard: ClientShard { ClientShard(given.shard) }
+  public var offset: Offset { given.offset }
+  public var description: String { given.description }
 
   /// Returns the position if the map has its shard.
-  public func checked(against map: ShardMap) -> Position? { map.contains(shard) ? unchecked : nil }
+  public func checked(against map: ShardMap) -> Position? { map.contains(shard) ? given : nil }
 
   /// Returns the position if this shard has appended or inherited the entry there.
   public func checked(in shard: ShardID, of map: ShardMap) -> Position? {
-    map.holds(unchecked, in: shard) ? unchecked : nil
+    map.holds(given, in: shard) ? given : nil
   }
 }
 
 /// The number of a shard that a client has named. The node can wait for that shard, but cannot look it up.
 public struct ClientShard: Hashable, Sendable {
-  fileprivate let unchecked: ShardID
+  fileprivate let given: ShardID
 
-  fileprivate init(_ shard: ShardID) { unchecked = shard }
+  fileprivate init(_ shard: ShardID) { given = shard }
 }
 
 extension ShardMap {
-  public func contains(_ shard: ClientShard) -> Bool { shard.unchecked.index < count }
+  public func contains(_ shard: ClientShard) -> Bool { shard.given.index < count }
 
   /// Whether the cursor has advanced in a shard that this map does not have yet.
   public func isOlder(than cursor: ClientCursor) -> Bool { !contains(cursor.newestShard) }
 
   /// The offset after which a client with this cursor continues in the shard.
-  public func offset(of shard: ShardID, in cursor: ClientCursor) -> Offset { offset(of: shard, in: cursor.unchecked) }
+  public func offset(of shard: ShardID, in cursor: ClientCursor) -> Offset { offset(of: shard, in: cursor.given) }
 }

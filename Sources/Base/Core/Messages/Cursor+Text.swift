@@ -110,14 +110,14 @@ extension ClientCursor: CustomStringConvertible {
   public var description: String {
     var buffer = ByteBuffer()
     Cursor.writePrefix(cluster, into: &buffer)
-    Cursor.write(unchecked.positions, into: &buffer)
+    Cursor.write(given.positions, into: &buffer)
     writeNotes(into: &buffer)
     return buffer.freeze().text
   }
 
   /// Writes what follows the positions.
   public func writeNotes(into buffer: inout ByteBuffer) {
-    unchecked.writeNotes(into: &buffer)
+    given.writeNotes(into: &buffer)
     if let lastValue { buffer.append(text: "~values:\(lastValue)") }
     if isAdding { buffer.append(Self.addingNote) }
     guard let addedStart else { return }
@@ -149,7 +149,7 @@ extension Position {
 
 extension Cursor {
   /// For a program that is a client itself, and reads a node's cursor. Protocols and features cannot call this.
-  package init(parsing text: String) throws(CursorError) { self = try ClientCursor(parsingAfterValues: text).unchecked }
+  package init(parsing text: String) throws(CursorError) { self = try ClientCursor(parsingAfterValues: text).given }
 }
 
 extension ClientCursor {
@@ -190,9 +190,9 @@ extension ClientCursor {
       }
     }
     guard appended.count <= Cursor.maximumPositions else { throw Self.tooManyShards }
-    for (shard, offset) in appended { unchecked[shard] = offset }
-    guard unchecked.positions.count <= Cursor.maximumPositions else { throw Self.tooManyShards }
-    if unchecked.known.isEmpty { unchecked.knownFilters = nil }
+    for (shard, offset) in appended { given[shard] = offset }
+    guard given.positions.count <= Cursor.maximumPositions else { throw Self.tooManyShards }
+    if given.known.isEmpty { given.knownFilters = nil }
   }
 
   private static var tooManyShards: CursorError {
@@ -221,8 +221,8 @@ extension ClientCursor {
     }
     let list = note.value.split(separator: ":")
     switch note.name {
-    case "known": unchecked.known = try Self.positions(in: list[...])
-    case "filters": unchecked.knownFilters = try checksum(note.value)
+    case "known": given.known = try Self.positions(in: list[...])
+    case "filters": given.knownFilters = try checksum(note.value)
     case "values": lastValue = try Position(parsing: note.value)
     case "adding": isAdding = true
     case "added":

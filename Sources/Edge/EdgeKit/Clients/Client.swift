@@ -145,8 +145,9 @@ public protocol ClientCommands: ClientState {
   /// user was admitted meanwhile. For `reserve`, see `Account.checkWriteLimit`.
   func admitRequest(topic: Bytes, reserve: Int?, _ body: () throws(Problem) -> Void) throws(Problem)
 
-  /// Call this when the client enters a topic whose joins and leaves are stored. The status warns if no rule limits that.
-  func notePresenceEvents(of topic: Topic)
+  /// Call this when the client makes a feature store messages for it. If no rule limits the client's bytes, the status
+  /// warns: "ann ACTION without a limit on its bytes, so it can DANGER".
+  func noteIndirectWrite(_ action: @autoclosure () -> String, danger: String)
 
   // MARK: Reading
 

@@ -128,7 +128,9 @@ public final class PresenceService: TopicHolder {
           .badRequest, "A topic with presence events can have at most \(PresenceEvents.longestTopic) bytes.")
       }
       try client.checkWriteLimit()
-      if announcer == PresenceEvents.announcer { client.notePresenceEvents(of: topic) }
+      if announcer == PresenceEvents.announcer {
+        client.noteIndirectWrite("has entered \(topic)", danger: "use up the space for presence events")
+      }
     }
     guard let presence = clients[client.key] else { return }
     let most = PresenceLimits.connectionTopics

@@ -121,7 +121,7 @@ struct WebhookBody {
 
   /// Where a webhook with these filters starts.
   func query(_ filters: [Filter], at time: WallTime) throws(Problem) -> ReadQuery {
-    let query = try ReadPlan(parameters, filters: filters, now: time).query
+    let query = try StartPlan(parameters, filters: filters, now: time).query
     if query.start.clientCursor?.isAmongValues == true {
       throw Problem(
         .badRequest, "A webhook cannot start at a cursor that was issued while current values were being read.")

@@ -3,7 +3,7 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// A client that has stored a message or a presence event without any limit on its bytes.
+/// A client that has stored a message without any limit on its bytes.
 struct UnlimitedPublish {
   /// Who did what, and why that is dangerous.
   let problem: String
@@ -26,15 +26,11 @@ extension AccessService {
     note("has published to \(Bytes(copying: topic).text)", "evict the history of all others", by: connection)
   }
 
-  func noteUnlimitedEntering(of topic: Topic, by connection: Connection) {
+  fileprivate func note(_ action: @autoclosure () -> String, _ danger: String, by connection: Connection) {
     guard recentUnlimitedPublish == nil else { return }
-    note("has entered \(topic)", "use up the space for presence events", by: connection)
-  }
-
-  private func note(_ action: String, _ danger: String, by connection: Connection) {
     let account = connection.access.accounts.first?.account ?? ""
     unlimitedPublish = UnlimitedPublish(
-      problem: "\(account) \(action) without a limit on its bytes, so it can \(danger)", at: now,
+      problem: "\(account) \(action()) without a limit on its bytes, so it can \(danger)", at: now,
       rulesVersion: rulesVersion.ofFiles, settingsVersion: edge.clusterSettings.version)
   }
 
@@ -57,7 +53,7 @@ extension AccessService {
 }
 
 extension Connection {
-  func notePresenceEvents(of topic: Topic) {
-    if access.lacksWritesRule { edge.access.noteUnlimitedEntering(of: topic, by: self) }
+  func noteIndirectWrite(_ action: @autoclosure () -> String, danger: String) {
+    if access.lacksWritesRule { edge.access.note(action(), danger, by: self) }
   }
 }

@@ -57,7 +57,7 @@ struct StartParameters {
 }
 
 /// Where a read starts.
-public struct ReadPlan {
+public struct StartPlan {
   public let query: ReadQuery
   /// Nil unless the client adds filters to its subscription.
   private(set) var addedFilters: AddedFilters?
