@@ -292,7 +292,9 @@ func (s *State) swap() {
 	for _, topic := range slices.Sorted(maps.Keys(s.loading.entries)) {
 		s.show(topic, s.loading.entries[topic])
 	}
-	if s.loading, s.isComplete = nil, !s.isOutdated; !isClosed(s.loaded) {
+	s.loading, s.isComplete = nil, !s.isOutdated
+	// The result of Values cannot say that it is incomplete, so that call waits for the next load.
+	if !isClosed(s.loaded) && (s.isPatient || s.isComplete) {
 		s.connection.enter(Live) // before State returns
 		close(s.loaded)
 	}

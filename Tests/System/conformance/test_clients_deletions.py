@@ -125,12 +125,15 @@ class DeletionTests(clients_cluster.AdaptersTestCase):
             set_value(self.node, price, "1")
             library.balancer.edit_request = lambda data: data.replace(b"gzip", b"none")
             library.balancer.edit = outdate
+            once = library.send("readValues", client=library.connect(library.url).name, filter=price)
             state = library.connect(library.url).state(price)
             until(lambda: shows("1"), PATIENCE, "the first load")
             set_value(self.node, price, "2")
             until(lambda: shows("2"), PATIENCE, "the new price")
+            assert not once.done(), "`values` has returned an outdated load"
             library.balancer.edit = lambda data: data
             wait_until_equal(state, {price: "2"})
+            assert once.result(PATIENCE) == {price: "2"}
 
         self.each(check)
 

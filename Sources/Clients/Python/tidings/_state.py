@@ -273,7 +273,8 @@ class AsyncState(Mapping[str, Any]):
             self._values, self._loading = self._loading, None
             self._show([*self._shown, *self._values.entries])
             self._set_complete(not self._is_outdated)
-            if not self._loaded.done():
+            # The result of `values` cannot say that it is incomplete, so that call waits for the next load.
+            if not self._loaded.done() and (self._is_complete or not self._gives_up):
                 self._loaded.set_result(None)
         elif event.message:
             has_changed = (self._loading or self._values).apply(event.message, asyncio.get_running_loop().time())

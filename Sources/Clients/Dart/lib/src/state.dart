@@ -51,7 +51,7 @@ Future<Map<String, TidingsMessage>> readValues(
     }
   });
   try {
-    await state.ready;
+    await state._copy.completed.future;
     return state.values;
   } finally {
     check.cancel();
@@ -157,6 +157,9 @@ final class _Copy implements Receiver {
   final int _maxBytes;
   late final Reader reader;
   final ready = Completer<void>()..future.ignore();
+
+  /// Later than [ready] if the first load was outdated before it ended.
+  final completed = Completer<void>()..future.ignore();
   final listeners = <_Listener>{};
   final shown = _Values();
   final _expiries = <String, Timer>{};
@@ -230,6 +233,7 @@ final class _Copy implements Receiver {
     } else {
       _failedLoads = 0;
       _enter(_Phase.complete);
+      if (!completed.isCompleted) completed.complete();
     }
     if (!ready.isCompleted) ready.complete();
   }
@@ -272,7 +276,9 @@ final class _Copy implements Receiver {
     for (final timer in _expiries.values) {
       timer.cancel();
     }
-    if (!ready.isCompleted) ready.completeError(failure?.error ?? reason);
+    for (final waiter in [ready, completed]) {
+      if (!waiter.isCompleted) waiter.completeError(failure?.error ?? reason);
+    }
     _enter(_Phase.ended);
   }
 

@@ -27,8 +27,10 @@ extension TidingsClient {
   /// Reads the current values of all topics that match a filter once. Like ``get(_:)``, it gives up after `retryFor`.
   public func values(_ filter: String, maxBytes: Int = TidingsState.defaultMaxBytes) async throws -> [String: Message] {
     let state = try await TidingsState(filter, maxBytes: maxBytes, transport: transport, givesUp: true)
-    state.close()
-    return state.values
+    defer { state.close() }
+    // The first load can be outdated before it ends.
+    for try await update in state where update.isComplete { return state.values }
+    throw TidingsError(.closed, "The client is closed.")
   }
 
   /// Reads the current value of one topic, and the version that a conditional write needs. It does not wait for the

@@ -72,6 +72,8 @@ public final class LiveState implements AutoCloseable {
   private final Dispatcher dispatcher;
   private final Connection connection;
   private final CompletableFuture<LiveState> loaded = new CompletableFuture<>();
+  /** It completes later than loaded if the first load was outdated before it ended. */
+  private final CompletableFuture<LiveState> completed = new CompletableFuture<>();
 
   /** Guards the fields below. */
   private final Object lock = new Object();
@@ -151,15 +153,15 @@ public final class LiveState implements AutoCloseable {
     end(Transport.closed(), false);
   }
 
-  /** Waits for the first load, and ends the state. A load that is making progress may outlast the deadline. */
+  /** Waits for a complete load, and ends the state. A load that is making progress may outlast the deadline. */
   Map<String, Message> readOnce(Task caller, long deadline) {
     try {
-      while (!caller.await(loaded, OUTAGE_CHECK_MILLIS)) {
+      while (!caller.await(completed, OUTAGE_CHECK_MILLIS)) {
         TidingsException failure = connection.lastFailure();
         TidingsException end = failure == null ? null : transport.reasonToGiveUp(failure, Integer.MAX_VALUE, deadline);
         if (end != null) throw end;
       }
-      loaded.join();
+      completed.join();
     } catch (CompletionException e) {
       throw e.getCause() instanceof TidingsException ? (TidingsException) e.getCause() : e;
     } finally {
@@ -188,6 +190,7 @@ public final class LiveState implements AutoCloseable {
     }
     task.cancel();
     loaded.completeExceptionally(reason);
+    completed.completeExceptionally(reason);
   }
 
   private void run() {
@@ -292,6 +295,7 @@ public final class LiveState implements AutoCloseable {
     isComplete = !isOutdated;
     connection.enter(ConnectionState.LIVE);
     loaded.complete(this);
+    if (isComplete) completed.complete(this);
     dispatcher.signal();
   }
 
