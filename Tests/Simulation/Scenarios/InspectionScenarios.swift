@@ -43,7 +43,12 @@ struct InspectionScenarios {
 
   @Test("One large write of another program gives no forecast of a full disk, but steady writing does")
   func diskForecast() {
-    scenario(with: { $0.makeStandalone() }) { cluster in
+    // The publishers of a scenario never stop, so the disk must have room for their retention of 1 GiB.
+    func largeDisk(_ plan: inout SimulationPlan) {
+      plan.makeStandalone()
+      plan.diskBytes = 1 << 40
+    }
+    scenario(with: largeDisk) { cluster in
       func fullIn() throws -> Double {
         let lines = try cluster.require(200, "GET", "/metrics").text.split(separator: "\n")
         let line = try #require(lines.first { $0.hasPrefix("tidings_disk_full_in_seconds") })
