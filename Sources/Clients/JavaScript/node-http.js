@@ -44,8 +44,7 @@ async function request(url, { method, headers, body }, control) {
   };
   const incoming = await new Promise((resolve, reject) => {
     const outgoing = module.request(url, options, resolve);
-    // `fetch` has the reason as `cause` too.
-    outgoing.on("error", (cause) => reject(new TypeError(cause.message || cause.code, { cause })));
+    outgoing.on("error", (cause) => reject(failureOf(cause)));
     control.abort = () => outgoing.destroy();
     outgoing.end(body);
   });
@@ -68,6 +67,13 @@ async function request(url, { method, headers, body }, control) {
     text: async () => (await readAll(content)).toString(),
     body: { getReader: () => readerOf(content), cancel: async () => void content.destroy() },
   };
+}
+
+/** Returns the error that `fetch` would throw. If TLS fails while a request is written, only the message says why. */
+function failureOf(cause) {
+  if (cause.code === "EPROTO" && /wrong version number/.test(cause.message))
+    cause.code = "ERR_SSL_WRONG_VERSION_NUMBER";
+  return new TypeError(cause.message || cause.code, { cause });
 }
 
 function readAll(content) {
