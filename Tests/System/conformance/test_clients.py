@@ -591,8 +591,13 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             with concurrent.futures.ThreadPoolExecutor(1) as pool:
                 taken = pool.submit(lambda: library.connect(url, caFile=self.ca_file).subscribe("a").texts(1))
                 until(lambda: library.balancer.accepted > accepted + 3 or taken.done(), PATIENCE, "more retries")
+                assert not published.done() and not taken.done()
                 library.balancer.ports = [port]
-                assert (published.result(PATIENCE)["duplicate"], taken.result()) == (False, ["later"])
+                if "own-ca" in library.features:
+                    assert (published.result(PATIENCE)["duplicate"], taken.result()) == (False, ["later"])
+                else:  # The library has now reached the node, whose certificate it cannot trust.
+                    self.fails("AddressError", "certificate", lambda: published.result(PATIENCE))
+                    self.fails("AddressError", "certificate", taken.result)
 
         self.each(check)
 
