@@ -64,3 +64,10 @@ def test_full_inbox_waits_at_checkpoint():
     rooms.stall(plan, has_waited=True)
     assert (plan.is_over, rooms.make_plan(), len(taken(rooms))) == (True, None, 1_000)
     assert rooms.make_plan().query["addedCursor"] == "2"
+
+
+def test_snapshot():
+    """Python: the snapshot of a cursor from PostgreSQL stays in the cursors of the items, and in the next request"""
+    rooms = Rooms(["a"], (), "1~db-7-50-100", Options({}))
+    play(rooms, message("a", "new", id="2"))
+    assert (taken(rooms), rooms.make_plan().query["cursor"]) == ([("new", "2~db-7-50-100")], "2~db-7-50-100")

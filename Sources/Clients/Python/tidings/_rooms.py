@@ -13,6 +13,7 @@ cursor of its own, and returns with that as `addedCursor`. So one room without a
 import copy
 import dataclasses
 import enum
+import re
 from collections.abc import Collection, Iterable, Mapping
 
 from ._connection import ConnectionState, Event
@@ -161,6 +162,8 @@ class Rooms:
         self.error: BaseException | None = None
         """Why it is finished, unless all topics are closed or the application has closed it."""
         self._options = options
+        # The transactions that the application has loaded from PostgreSQL. The IDs of events lack this part of a cursor.
+        self._snapshot = found[0] if (found := re.search(r"~db(-\d+){3,}", cursor)) else ""
         self._visible_cursor = cursor
         self._aside: set[Room] = set()
         self._clock = 0  # orders the joining and the setting aside of rooms
@@ -515,9 +518,9 @@ class Rooms:
 
     def _move_to(self, cursor: str) -> None:
         """While a room is set aside, the application keeps an older cursor. Resuming at the new one would lose that room's messages."""
-        self.cursor = cursor
+        self.cursor = cursor if self._snapshot in cursor else cursor + self._snapshot
         if not self._aside:
-            self._visible_cursor = cursor
+            self._visible_cursor = self.cursor
 
     def lose(self, room: Room, error: Exception) -> None:
         """Gives up a room for good."""
