@@ -91,7 +91,9 @@ class Conversation:
     def is_acceptance(self, reply):
         if self.protocol == "http":
             return self.is_http2 or bool(re.match(rb"HTTP/1.1 [123]", reply))
-        return reply.endswith(wire.mqtt_packets.PONG) if self.protocol == "mqtt" else b'"op":"error"' not in reply
+        if self.protocol == "mqtt":
+            return reply[0] >> 4 != wire.mqtt_packets.DISCONNECT
+        return b'"op":"error"' not in reply
 
     def __str__(self):
         head = f"as {self.user or 'an anonymous client'}, at {self.node.name}{', with HTTP/2' * self.is_http2}:"
@@ -127,6 +129,8 @@ class Fuzzer:
         values.begin_request(operation.subject, self.socket and self.socket.record)
         if "group" in values.record and values.chance(0.7):
             user = values.record["askedBy"]
+        if any(field.name == "stream" for field in operation.fields):
+            user = self.open_stream(cluster)
         first = self.first_request(operation, self.socket.user if self.socket else user)
         request = self.accepted_form(first, cluster, corrections=4)
         if not request:
@@ -142,6 +146,18 @@ class Fuzzer:
             false = self.falsified(request)
             # Python needs seconds to compress a long header for HTTP/2.
             self.try_request(false, cluster, is_http2=values.chance(0.1) and len(str(false)) < 3000)
+
+    def open_stream(self, cluster):
+        """A stream tells its ID when its token is about to expire. Returns the user of the stream."""
+        events = next(each for each in self.operations if each.name == "GET /v1/events")
+        given = {"topic": self.values.any_of(TOPICS), "Accept": "application/x-ndjson"}
+        fields = {field: given[field.name] for field in events.fields if field.name in given}
+        self.values.by_name["stream"].clear()
+        self.try_request(Request(events, fields, "ann"), cluster)
+        deadline = time.monotonic() + 2
+        while not self.values.by_name["stream"] and time.monotonic() < deadline:
+            self.read_for(PATIENCE)
+        return "ann"
 
     def further_fields(self, request):
         """Fields hide each other: a header overrides a parameter, and of two cursors only one counts. So most steps leave some out."""
@@ -188,7 +204,7 @@ class Fuzzer:
     def corrected(self, request, refusal):
         """Errors name fields, as in "attempts requires group=NAME". Returns the request with one of them added or changed."""
         if re.search(r"Sign in|permission", refusal):
-            return Request(request.operation, request.values, OPERATOR if "'admin'" in refusal else "ann")
+            return Request(request.operation, request.values, OPERATOR if re.search("admin|backup", refusal) else "ann")
         words = set(re.findall(r"[\w-]+", refusal))
         named = [field for field in request.operation.fields if field.name in words]
         if "cannot be combined" in refusal or not named:
@@ -223,8 +239,7 @@ class Fuzzer:
         def await_reply():
             deadline = time.monotonic() + PATIENCE
             while not conversation.has_replied and (left := deadline - time.monotonic()) > 0:
-                for each in select.select(self.open, [], [], left)[0]:
-                    self.read(each)
+                self.read_for(left)
 
         time.sleep(max(0, self.last_sent + 1 / self.rate - time.monotonic()))
         self.last_sent = time.monotonic()
@@ -236,6 +251,10 @@ class Fuzzer:
             # The request may wait for a message, or the machine may be busy.
             conversation.node.get("/healthz", timeout=60)
             await_reply()
+
+    def read_for(self, seconds):
+        for each in select.select(self.open, [], [], seconds)[0]:
+            self.read(each)
 
     def read(self, conversation):
         reply = conversation.receive()
