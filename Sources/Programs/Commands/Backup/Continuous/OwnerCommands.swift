@@ -13,7 +13,7 @@ enum OwnerCommands {
     let store = try BackupOptions.store(arguments, isContinuous: true)
     let place = arguments.operands[0]
     guard let present = try presentOwner(of: store, named: place) else {
-      throw BackupError("\(place) belongs to no cluster yet; start 'tidings backup --continuous' without --force")
+      throw BackupError("\(place) belongs to no cluster yet; start its continuous backup without --force")
     }
     let client = try NodeConnection.client(arguments)
     let cluster = try client.backupLogs(after: ["0:end"])
