@@ -218,7 +218,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             self.publish(topics[first : first + 1_000], "x" * 500, retain=True)
 
         def check(library):
-            subscription = library.connect(library.url).subscribe("open/devices/+", since=None, retained=True)
+            subscription = library.connect(library.url).subscribe("open/devices/+", retained=True, continues=True)
             subscription.add(library.topic).result(PATIENCE)
             self.assertEqual(sorted(item["topic"] for item in subscription.take(3_000)), sorted(topics))
 
