@@ -150,6 +150,28 @@ class PublishingTests(ClientTest):
         self.client.publish("shared", 21)
         self.assertEqual((sorted(self.stored("shared")), self.retries.records), (list(range(22)), []))
 
+    def test_state_after_fork(self):
+        """Python: in a forked process, a state and a subscription say that they have ended, and the parent's continue"""
+        state, subscription = self.client.state("forked"), self.subscribe("forked")
+        if (child := os.fork()) == 0:
+            try:
+                signal.alarm(PATIENCE)
+                with state, subscription:
+                    assert (state.is_complete, state.connection_state, subscription.connection_state) == (
+                        False,
+                        "closed",
+                        "closed",
+                    )
+                    assert "after the fork" in str(state.error)
+                    for items in (subscription, state.changes()):
+                        self.assertRaisesRegex(tidings.TidingsError, "after the fork", next, items)
+                os._exit(0)
+            finally:
+                os._exit(1)
+        assert os.waitpid(child, 0)[1] == 0
+        self.client.set("forked", "later")
+        assert (next(subscription).data, next(state.changes()).value) == ("later", "later")
+
     def test_after_main_thread(self):
         """Python: a thread can use a client after the main thread has ended, and the process then exits"""
         program = f"""if True:

@@ -13,7 +13,7 @@ from typing import Any, Unpack
 from ._background import block_on, block_to_the_end, for_threads
 from ._client import AsyncClient
 from ._drafts import Published, PublishOptions
-from ._errors import ConflictError, InvalidValueError
+from ._errors import ConflictError, InvalidValueError, TidingsError
 from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
 from ._rooms import MAX_STATE_BYTES
 from ._messages import Gap, Message
@@ -30,10 +30,28 @@ from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job
 from ._writing import LEASE, WAIT, Relayed, RunWriter
 
 
-class Subscription:
+class _OfOneProcess:
+    """A thread keeps the object current, and a forked process does not inherit that thread."""
+
+    def __init__(self) -> None:
+        self._process = os.getpid()
+
+    @property
+    def _fork_error(self) -> TidingsError | None:
+        if os.getpid() == self._process:
+            return None
+        return TidingsError("A subscription or state does not continue in a forked process. Create it after the fork.")
+
+    def _check_process(self) -> None:
+        if error := self._fork_error:
+            raise error
+
+
+class Subscription(_OfOneProcess):
     """Like `AsyncSubscription`, for `for`. Iterate it from one thread at a time; any thread can call `add` and `remove`."""
 
     def __init__(self, subscription: AsyncSubscription) -> None:
+        super().__init__()
         self._subscription = subscription
 
     @property
@@ -47,7 +65,7 @@ class Subscription:
 
     @property
     def connection_state(self) -> ConnectionState:
-        return self._subscription.connection_state
+        return "closed" if self._fork_error else self._subscription.connection_state
 
     def __iter__(self) -> Iterator[Message | Gap]:
         return _Loop(self)
@@ -60,9 +78,11 @@ class Subscription:
 
     def close(self) -> None:
         """Ends the subscription and its iteration. Dropping the last reference to it does the same."""
-        block_on(self._subscription.aclose())
+        if not self._fork_error:
+            block_on(self._subscription.aclose())
 
     def __next__(self) -> Message | Gap:
+        self._check_process()
         while not (item := self._subscription._take()):
             if self._subscription._has_ended():
                 raise StopIteration
@@ -71,6 +91,7 @@ class Subscription:
 
     def add(self, filter: str, *, last: int | None = None, retained: bool = False) -> str:
         """Adds a filter, and returns when it has started. See `AsyncSubscription.add`."""
+        self._check_process()
         return block_on(self._subscription.add(filter, last=last, retained=retained))
 
     def remove(self, filter: str) -> None:
@@ -79,10 +100,12 @@ class Subscription:
         async def remove() -> None:
             self._subscription.remove(filter)
 
+        self._check_process()
         block_on(remove())
 
     def ack(self, item: Message | Gap) -> None:
         """Acknowledges this item and all earlier ones, so that the consumer does not deliver them again."""
+        self._check_process()
         block_on(self._subscription.ack(item))
 
 
@@ -99,10 +122,11 @@ class _Loop(Iterator[Message | Gap]):
         self._subscription._subscription._leave_loop()
 
 
-class State(Mapping[str, Any]):
+class State(_OfOneProcess, Mapping[str, Any]):
     """Like `AsyncState`, for plain code. A background thread keeps it current, and any thread can read it."""
 
     def __init__(self, state: AsyncState) -> None:
+        super().__init__()
         self._state = state
 
     def __getitem__(self, topic: str) -> Any:
@@ -145,15 +169,15 @@ class State(Mapping[str, Any]):
 
     @property
     def is_complete(self) -> bool:
-        return self._state.is_complete
+        return not self._fork_error and self._state.is_complete
 
     @property
     def connection_state(self) -> ConnectionState:
-        return self._state.connection_state
+        return "closed" if self._fork_error else self._state.connection_state
 
     @property
     def error(self) -> BaseException | None:
-        return self._state.error
+        return self._fork_error or self._state.error
 
     def changes(self) -> Iterator[Change]:
         """Yields every present value, and then each change. See `AsyncState.changes`."""
@@ -161,13 +185,15 @@ class State(Mapping[str, Any]):
         async def step() -> Change | None:
             return await anext(changes, None)
 
+        self._check_process()
         changes = self._state.changes()
         while change := block_on(step()):
             yield change
 
     def close(self) -> None:
         """Stops following the node. The values stay as they are."""
-        block_on(self._state.aclose())
+        if not self._fork_error:
+            block_on(self._state.aclose())
 
 
 class Client:
