@@ -229,6 +229,12 @@ func (c *Client) attempt(ctx context.Context, node string, p proof, r request, r
 		return cmp.Or(context.Cause(exchange), err)
 	}
 	isAbsent := r.acceptsNotFound && res.StatusCode == http.StatusNotFound && res.hasType("application/problem+json")
+	// Every node has all paths that this library uses. Only a consumer or a job can be gone.
+	canBeGone := strings.HasPrefix(r.path, "/v1/consumers/") || strings.HasPrefix(r.path, "/v1/groups/")
+	if res.StatusCode == http.StatusNotFound && !isAbsent && !canBeGone {
+		res.close()
+		return notANode(res.node)
+	}
 	if res.StatusCode >= http.StatusMultipleChoices && !isAbsent {
 		return res.refusal()
 	}

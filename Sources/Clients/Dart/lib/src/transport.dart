@@ -334,6 +334,11 @@ final class Transport {
             response.header('Tidings-Head') != null) {
       return response;
     }
+    // Every node has all paths that this library uses. Only a stream can be gone.
+    if (response.statusCode == HttpStatus.notFound &&
+        !http.uri.path.endsWith('/v1/alive')) {
+      throw notANode(node);
+    }
     const type = 'application/problem+json';
     final problem = response.hasType(type)
         ? await response.readJson(type)
