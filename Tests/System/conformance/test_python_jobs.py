@@ -149,7 +149,8 @@ class OutageTests(unittest.TestCase):
         self.assertIsInstance(run.error, tidings.UnavailableError)
         self.assertRegex(
             "\n".join(self.retries.warnings),
-            r"\ANo answer from .*Retrying.*\nThe run job has ended\. No node has stored its end yet.*\Z",
+            # The publishes and the stream that listens for a stop fail together. The first of the two is reported.
+            r"\A(No answer|The stream) from .*Retrying.*\nThe run job has ended\. No node has stored its end yet.*\Z",
         )
         self.node.start()
         result = ending(self.reader, "job")
