@@ -89,11 +89,17 @@ public struct StreamRenewal: ClusterQuestion {
       reply(problem.isAboutAccess ? .grantRefused(problem.detail) : .grantUnchecked(problem.detail))
     }
     guard !grants.isEmpty else { return finish(GrantCheck()) }
-    // A question arrives outside the turns of the clients. The stream belongs to the same user as the request, so the
-    // signatures are checked in the stream's turn.
+    check(for: client, on: edge, then: finish)
+  }
+
+  /// A question arrives outside the turns of the clients. The stream belongs to the same user as the request, so the
+  /// signatures are checked in the stream's turn.
+  private func check(for client: Client, on edge: EdgeContext, then finish: @escaping (GrantCheck) -> Void) {
     let bytes = grants.reduce(token.count) { $0 + $1.count }
     client.runInTurn(holding: bytes) { [unowned client] in
-      if let check = edge.grants.presentInTurns(grants, for: client, heldBytes: bytes, later: finish) { finish(check) }
+      // Many renewals can wait for one stream, and they share its turn.
+      guard !client.yieldTurn() else { return check(for: client, on: edge, then: finish) }
+      if let done = edge.grants.presentInTurns(grants, for: client, heldBytes: bytes, later: finish) { finish(done) }
     }
   }
 }

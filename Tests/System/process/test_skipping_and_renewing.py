@@ -1,10 +1,14 @@
 """Rooms with grants: a refused room holds up no other, and a member stays without reconnecting."""
 
+import base64
 import contextlib
 import json
 import secrets
 import selectors
 import socket
+import statistics
+import subprocess
+import threading
 import time
 
 import pytest
@@ -12,6 +16,8 @@ import pytest
 from harness.access import create_grant, create_token
 from harness.barrier import settle
 from harness.cluster import Cluster
+from harness.node import Node, until
+from harness.returning import processor_seconds
 from harness.sse import SSEStream
 from harness.websocket import WebSocket
 
@@ -117,6 +123,62 @@ def test_many_bad_grants_hide_no_good_one_in_a_renewal(nodes):
         time.sleep(max(0, end + 1 - time.time()))  # The first grant expires.
         nodes[0].publish("rooms/7", "still there", bearer("server"))
         assert stream.kind_and_data() == ("message", "still there")
+
+
+@pytest.mark.alone
+def test_forged_grants_delay_others_no_more_in_renewals_than_in_subscriptions(tmp_path):
+    def forged(number):
+        header, signature = (
+            base64.urlsafe_b64encode(part).rstrip(b"=").decode()
+            for part in (b'{"alg":"ES256"}', b"".join(b"\x11" + secrets.token_bytes(31) for _ in range(2)))
+        )
+        return f"{header}.{create_grant(SECRET, 'eve', f'rooms/{number}').split('.')[1]}.{signature}"
+
+    def delivery_cost(path, **fields):
+        """The node's CPU time until Ann has her message, while Eve repeats a request on 95 connections."""
+        body = json.dumps({"grants": [forged(number) for number in range(16)], **fields})
+        head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {bearer('eve')['Authorization']}"
+        request = f"{head}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
+        is_over, responses, costs = threading.Event(), [], []
+
+        def attack():
+            with selectors.DefaultSelector() as selector, contextlib.ExitStack() as stack:
+                for _ in range(95):
+                    connection = stack.enter_context(socket.create_connection(("127.0.0.1", node.port)))
+                    connection.sendall(request)
+                    selector.register(connection, selectors.EVENT_READ)
+                while not is_over.is_set():
+                    for ready, _ in selector.select(0.2):
+                        responses.append(ready.fileobj.recv(65_536))
+                        ready.fileobj.sendall(request)
+
+        attacker = threading.Thread(target=attack)
+        attacker.start()
+        try:
+            until(lambda: len(responses) > 95, 30, "the attack to run")
+            for _ in range(40):
+                before = processor_seconds(node.process.pid)
+                node.publish("hall", "hello", bearer("ann"))
+                assert ann.kind_and_data() == ("message", "hello")
+                costs.append(processor_seconds(node.process.pid) - before)
+        finally:
+            is_over.set()
+            attacker.join()
+        return statistics.median(costs)
+
+    (tmp_path / "rules").write_text("users subscribe hall, publish hall\n")
+    (tmp_path / "secret").write_bytes(SECRET)
+    key = subprocess.check_output(["openssl", "ecparam", "-name", "prime256v1", "-genkey", "-noout"])
+    subprocess.run(["openssl", "pkey", "-pubout", "-out", tmp_path / "keys"], input=key, check=True)
+    files = {"--access": "rules", "--jwt-secret-file": "secret", "--jwt-keys": "keys"}
+    options = [word for option, name in files.items() for word in (option, str(tmp_path / name))]
+    with (
+        Node("--event-loops", "1", *options) as node,
+        open_stream(node, topics=["hall"]) as ann,
+        open_stream(node, bearer("eve", 55), topics=["hall"]) as eve,
+    ):
+        stream = notice(eve)[1]["stream"]
+        assert delivery_cost("/v1/alive", stream=stream) < 2 * delivery_cost("/v1/events", topics=["hall"])
 
 
 def test_anonymous_requests_for_a_hanging_node_leave_room_for_a_user(tmp_path):
