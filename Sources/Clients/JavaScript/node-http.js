@@ -53,7 +53,7 @@ async function request(url, { method, headers, body }, control) {
     incoming.destroy();
     return null;
   }
-  // Whoever reads the content gets its error.
+  // The reader of the content gets its error.
   const content =
     fields["content-encoding"] === "gzip"
       ? modules.stream.pipeline(incoming, modules.zlib.createGunzip(), () => {})
